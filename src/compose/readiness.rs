@@ -5,7 +5,10 @@ mod culprit;
 use std::fmt;
 
 pub use culprit::Culprit;
+use k8s_openapi::api::core::v1::Pod;
 use kagero_resource::cache::ports::PORTS_ASSIGNED;
+use kagero_resource::cache::spreading::{CREATED_FOR_MOVE, MOVE, Move, MovePhase};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::json::{
@@ -47,6 +50,19 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// Of the workloads among `objects`, and their pods.
+    pub fn of_workloads(objects: &[Value], pods: Vec<Value>) -> Self {
+        Self {
+            objects: objects
+                .iter()
+                .filter(|it| is_workload(it))
+                .cloned()
+                .collect(),
+            pods,
+            warnings: Vec::new(),
+        }
+    }
+
     /// `None` if there is nothing to wait for in such an object.
     pub fn state_of(&self, wanted: &Value) -> Option<State> {
         if !is_workload(wanted) && wanted["spec"]["type"] != "LoadBalancer" {
@@ -134,11 +150,13 @@ impl Snapshot {
                 &["replicas", "updatedReplicas"][..],
             ),
         };
+        let extra = self.pods_of(workload).any(|pod| self.is_extra(pod));
+        let allowed = number(wanted)..=number(wanted) + i64::from(extra);
         let is_finished = number(&status["observedGeneration"])
             >= number(&workload["metadata"]["generation"])
             && counts
                 .iter()
-                .all(|count| number(&status[count]) == number(wanted))
+                .all(|count| allowed.contains(&number(&status[count])))
             && i64::try_from(new.len()) == Ok(number(wanted))
             && self.unready_pod(workload).is_none()
             && self.old_pods(workload).next().is_none();
@@ -169,7 +187,20 @@ impl Snapshot {
     /// Those of its present template. Others may have the fault that this command mends.
     pub fn new_pods<'a>(&'a self, workload: &'a Value) -> impl Iterator<Item = &'a Value> {
         self.pods_of(workload)
-            .filter(|pod| !is_terminating(pod) && is_new(pod, workload))
+            .filter(|pod| !is_terminating(pod) && is_new(pod, workload) && !self.is_extra(pod))
+    }
+
+    /// Whether the pod was made to spread the replicas, and the pod that it may replace still does the work.
+    fn is_extra(&self, pod: &Value) -> bool {
+        let Some(id) = pod["metadata"]["annotations"][CREATED_FOR_MOVE].as_str() else {
+            return false;
+        };
+        let is_moved = |it: &&Value| {
+            it["metadata"]["annotations"][MOVE].is_string() && !is_terminating(it) && !is_over(it)
+        };
+        let moved = self.pods.iter().filter(is_moved);
+        let mut moves = moved.filter_map(|it| Move::of(&typed(it)));
+        moves.any(|it| it.phase == MovePhase::Running && it.id() == id)
     }
 
     /// Those of earlier templates that are not yet told to stop.
@@ -289,6 +320,11 @@ impl Snapshot {
     }
 }
 
+/// A pod in a form that this release cannot read is an empty one.
+pub fn typed(pod: &Value) -> Pod {
+    Pod::deserialize(pod).unwrap_or_default()
+}
+
 pub fn is_ready(pod: &Value) -> bool {
     condition(pod, "Ready", "True").is_some()
 }
@@ -337,6 +373,23 @@ mod tests {
             [is_ready(1, 1), is_ready(2, 2), is_ready(2, 1)],
             [false, false, true]
         );
+    }
+
+    #[test]
+    fn no_command_waits_for_a_move() {
+        let mark = Move {
+            uid: "old".to_owned(),
+            since: "2026-01-01T00:00:00Z".parse().unwrap(),
+            phase: MovePhase::Running,
+        };
+        let mut old = mark.patch();
+        old["status"] = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        for (id, is_ready) in [(mark.id(), true), ("other".to_owned(), false)] {
+            let new = json!({"metadata": {"annotations": {CREATED_FOR_MOVE: id}}});
+            let status = json!({"observedGeneration": 2, "replicas": 2, "updatedReplicas": 2});
+            let state = state(status, vec![old.clone(), new]);
+            assert_eq!(state == State::Ready, is_ready, "{state}");
+        }
     }
 
     #[test]

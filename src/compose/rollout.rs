@@ -1,5 +1,6 @@
 //! [`Rollout`]: waits for a project's objects, says what for, and gives up when one of them has failed.
 
+mod occasion;
 mod room;
 mod signs;
 mod watch;
@@ -11,21 +12,22 @@ use anyhow::anyhow;
 use kagero_client::client::ClientError;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::{self, Deadline, TimedOut, Unmet, Wait, not_yet};
-use kagero_resource::cache::trial::FIRST_START_TIME;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use self::watch::{Fault, Occasion, Watch, seconds};
-use crate::json::{condition, is_workload, key, kind, number, service, template};
+use self::occasion::{Occasion, is_unproven};
+use self::watch::{Fault, Watch, seconds};
+use crate::json::{is_workload, key, kind, service};
 use crate::namespace::Namespace;
 use crate::plan::Plan;
-use crate::power::is_stopped;
 use crate::readiness::{Snapshot, State};
 use crate::stages::is_same_revision;
 use crate::translate::UpdateRules;
 
 /// Each look lists several kinds.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// For what has no trial. It is enough to notice a program that fails at once.
+const FIRST_START_TIME: Duration = Duration::from_secs(2);
 /// Time for a third pull, or for a port's last owner to go.
 const STUCK_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -55,8 +57,8 @@ type Key<'a> = (&'a str, &'a str);
 pub struct Rollout<'a> {
     namespace: &'a Namespace,
     deadline: Deadline,
-    /// The namespace's objects before the command.
-    before: &'a [Value],
+    /// The namespace before the command.
+    before: Snapshot,
     /// Whether the user has said how long to wait.
     has_given_limit: bool,
     /// The services whose pods are tried as in an update, whatever ran before.
@@ -74,24 +76,13 @@ pub struct Rollout<'a> {
     said: BTreeSet<String>,
 }
 
-/// Whether the workload lacks ready pods, and keeps its template.
-fn fails_as_it_is(live: &Value, wanted: &Value) -> bool {
-    let status = &live["status"];
-    let lacks_pods = match kind(live) {
-        "Job" => condition(live, "Failed", "True").is_some(),
-        "DaemonSet" => number(&status["numberReady"]) < number(&status["desiredNumberScheduled"]),
-        _ => number(&status["readyReplicas"]) < number(&live["spec"]["replicas"]),
-    };
-    lacks_pods && is_same_revision(live, wanted)
-}
-
 impl<'a> Rollout<'a> {
     /// Has the patience of a first start with all services.
     pub fn new(namespace: &'a Namespace, deadline: Deadline) -> Self {
         Self {
             namespace,
             deadline,
-            before: &[],
+            before: Snapshot::default(),
             has_given_limit: false,
             tried: BTreeSet::new(),
             excused: BTreeSet::new(),
@@ -113,22 +104,17 @@ impl<'a> Rollout<'a> {
         }
     }
 
-    /// For `start` and `restart`: tries the new pods of the `renewed` workloads as in an update, unless those have only
-    /// been created. `before` has the namespace's objects.
-    pub fn renewing(namespace: &'a Namespace, before: &'a [Value], renewed: &[&Value]) -> Self {
-        let is_fresh = |it: &Value| is_stopped(it) && it["metadata"]["generation"] == 1;
-        let tried = renewed.iter().filter(|it| !is_fresh(it));
+    /// For `start` and `restart`, which have their own time limit.
+    pub fn renewing(namespace: &'a Namespace, before: Snapshot) -> Self {
         Self {
             before,
-            tried: tried.map(|it| service(it).to_owned()).collect(),
             has_given_limit: true,
             ..Self::new(namespace, namespace.deadline)
         }
     }
 
-    /// Is stricter with the services that ran when the plan was made, and that get new pods. Call
-    /// [`Self::conclude`] at the end.
-    pub fn of_plan(namespace: &'a Namespace, plan: &'a Plan) -> Self {
+    /// Call [`Self::conclude`] at the end.
+    pub fn of_plan(namespace: &'a Namespace, plan: &'a Plan, before: Snapshot) -> Self {
         let has_given_limit = plan.has_given_limit;
         let own_time = |workload: &Value| {
             let rules = UpdateRules::of(workload);
@@ -138,14 +124,18 @@ impl<'a> Rollout<'a> {
                 rules.start_seconds
             };
             seconds(start)
-                + seconds(rules.monitor_seconds) * u32::from(plan.live(workload).is_some())
+                + seconds(rules.monitor_seconds)
+                    * u32::from(Occasion::of(&before, workload) != Occasion::Start)
         };
         let longest = plan.workloads().map(own_time).max().unwrap_or_default();
         let limit = plan.step_limit.saturating_add(longest + FIRST_START_TIME);
-        let has_failed = |it: &&Value| plan.live(it).is_some_and(|live| fails_as_it_is(live, it));
+        let has_failed = |it: &&Value| {
+            let live = plan.live(it);
+            live.is_some_and(|live| is_same_revision(live, it) && is_unproven(&before, live))
+        };
         Self {
-            before: &plan.contents,
             excused: plan.workloads().filter(has_failed).map(key).collect(),
+            before,
             has_given_limit,
             ..Self::new(namespace, namespace.deadline.or_after(limit))
         }
@@ -314,9 +304,14 @@ impl<'a> Rollout<'a> {
             let Some(live) = snapshot.find(object).filter(|_| is_watched) else {
                 continue;
             };
-            let (occasion, has_given_limit) = (self.occasion(live), self.has_given_limit);
-            let new = || Watch::new(UpdateRules::of(live), occasion, has_given_limit);
-            let watch = self.watches.entry(key(object)).or_insert_with(new);
+            let watch = self.watches.entry(key(object)).or_insert_with(|| {
+                let occasion = if self.tried.contains(service(live)) {
+                    Occasion::Update
+                } else {
+                    Occasion::of(&self.before, live)
+                };
+                Watch::new(UpdateRules::of(live), occasion, self.has_given_limit)
+            });
             watch.observe(snapshot, live, Instant::now());
             let mut news = Vec::new();
             for culprit in watch.unclear(snapshot, live) {
@@ -335,21 +330,6 @@ impl<'a> Rollout<'a> {
             }
         }
         Ok(())
-    }
-
-    fn occasion(&self, live: &Value) -> Occasion {
-        let earlier = self.before.iter().find(|it| key(it) == key(live));
-        let has_served = |it: &Value| {
-            let status = &it["status"];
-            number(&status["readyReplicas"]) + number(&status["numberReady"]) > 0
-        };
-        match earlier {
-            _ if self.tried.contains(service(live)) => Occasion::Update,
-            Some(earlier) if !has_served(earlier) => Occasion::Start,
-            Some(earlier) if template(earlier) == template(live) => Occasion::Unchanged,
-            Some(_) => Occasion::Update,
-            None => Occasion::Start,
-        }
     }
 
     fn fault<'s>(

@@ -17,6 +17,7 @@ use crate::json::{
 use crate::namespace::Namespace;
 use crate::origin::Origin;
 use crate::plan::{Plan, WAIT_SECONDS};
+use crate::readiness::Snapshot;
 use crate::rollout::Rollout;
 use crate::scope::{self, Scope};
 use crate::state::State;
@@ -94,7 +95,8 @@ pub async fn execute(
             None => None,
         };
         let is_asked = |workload: &Value| asked.contains(workload);
-        let mut rollout = Rollout::renewing(namespace, &scope.contents, &due);
+        let before = Snapshot::of_workloads(&scope.contents, pods);
+        let mut rollout = Rollout::renewing(namespace, before);
         let edits = (plan, arguments.no_backup);
         carry_out(namespace, file, edits, due, is_asked, &mut rollout).await?;
         let all = asked.iter().chain(&needed);

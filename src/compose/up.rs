@@ -20,6 +20,7 @@ use crate::json::{
 use crate::namespace::{CLAIM, Namespace};
 use crate::plan::{Plan, PlanArgs};
 use crate::program::Compose;
+use crate::readiness::Snapshot;
 use crate::scale::{self, Scale, ScaleArgs};
 use crate::stages::{delete, print_changes, roll_out, set};
 use crate::translate::Project;
@@ -163,6 +164,10 @@ pub async fn carry_out(
     plan: &mut Plan,
     manner: &Manner<'_>,
 ) -> anyhow::Result<Vec<Value>> {
+    let mut before = Snapshot::of_workloads(&plan.contents, Vec::new());
+    if !before.objects.is_empty() {
+        before.pods = namespace.pods().await?;
+    }
     let mut update = Update::begin(namespace, plan, !manner.skips_backup).await?;
     let filled = move_in(namespace, plan, async || update.back_up().await).await?;
     if plan.given.leaves_folders {
@@ -176,7 +181,7 @@ pub async fn carry_out(
         (manner.is_forced)(workload) || claims(workload).any(|claim| filled.contains(claim))
     };
     let renewed = plan.workloads().filter(must_renew).collect::<Vec<_>>();
-    let rolled_out = roll_out(namespace, plan, &renewed);
+    let rolled_out = roll_out(namespace, plan, &renewed, before);
     let objects = update.carry_out(&renewed, &filled, rolled_out).await?;
     name_unsent_files(namespace, plan).await;
     Ok(objects)

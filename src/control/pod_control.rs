@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::disruption::Removal;
 use super::patches::controller_reference;
-use super::{EventSource, Level, Outcome, event};
+use super::{EventSource, Level, Outcome, event, trial};
 
 /// The maximum number of pods created or deleted in one reconciliation (Kubernetes' `BurstReplicas`). The next
 /// reconciliation handles the remaining pods.
@@ -110,6 +110,13 @@ impl<'a> PodControl<'a> {
         let name = self.unused_name(cache, &name_prefix);
         let mut pod = self.pod(template, &name);
         pod["metadata"]["generateName"] = name_prefix.into();
+        pod
+    }
+
+    /// The same for a pod whose controller [gives verdicts](trial::give_verdicts).
+    pub(crate) fn replica(&mut self, cache: &Cache, template: Option<&PodTemplateSpec>) -> Value {
+        let mut pod = self.pod_with_generated_name(cache, template);
+        trial::promise_verdict(&mut pod);
         pod
     }
 

@@ -16,15 +16,16 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::Resource;
-use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec, ReplicationController};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_resource::cache::budgets::Budgets;
 use kagero_resource::cache::endings::{has_ended, is_complete};
 use kagero_resource::cache::nodes::termination_notice_of;
 use kagero_resource::cache::pods::{
     is_active, is_ready, is_terminated, is_terminating, node_name, phase,
 };
-use kagero_resource::cache::{Cached, Change};
+use kagero_resource::cache::{Cached, Change, controller_of};
 use kagero_resource::request::time;
 use kagero_resource::{Cache, Deletion, ObjectKey, Request, Status, Verb, Writer};
 use rand::RngCore;
@@ -38,7 +39,7 @@ use super::pod_control::{
     BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating, workloads_on_node,
 };
 use super::replicas::{deletion_order, time_until_available};
-use super::{Adopters, Controller, Outcome, ReconcileError, completions};
+use super::{Adopters, Controller, Outcome, ReconcileError, completions, trial};
 
 /// The user that creates and deletes the pods of ReplicaSets.
 pub const WRITER: Writer = Writer {
@@ -297,6 +298,10 @@ fn reconcile<T: ReplicatedKind>(
                 &mut outcome,
             ));
         }
+        let staying = pods.iter().filter(|(key, _)| !deleted.contains(key));
+        let staying = staying.map(|(key, pod)| (*key, &***pod));
+        let workload = (T::WORKLOAD.writer, workload_of(cache, key, set.meta()));
+        trial::give_verdicts(cache, workload, staying, now, &mut outcome);
     }
     update_status(
         key,
@@ -308,6 +313,14 @@ fn reconcile<T: ReplicatedKind>(
         &mut outcome,
     );
     Ok(outcome)
+}
+
+/// The set's Deployment, or else the set, which keeps its copy of an annotation that the Deployment has lost.
+fn workload_of<'a>(cache: &'a Cache, key: &ObjectKey, set: &'a ObjectMeta) -> &'a ObjectMeta {
+    let owner = controller_of(set).filter(|owner| owner.kind == Deployment::KIND);
+    let key = owner.map(|owner| ObjectKey::new(&key.namespace, &owner.name));
+    let deployment = key.and_then(|key| cache.get::<Deployment>(&key));
+    deployment.map_or(set, |it| &it.metadata)
 }
 
 /// The failed pods that are not being deleted, the newest first.
@@ -377,7 +390,7 @@ fn scale<'a>(
             if control.is_full() {
                 break;
             }
-            let pod = control.pod_with_generated_name(cache, desired_pods.template);
+            let pod = control.replica(cache, desired_pods.template);
             control.create(pod, outcome);
         }
     }

@@ -1,16 +1,21 @@
-//! Measures the [`Trial`] of a pod that is to take the place of an old one. Only time counts for which the pod's node has
+//! Measures the [trial] of a pod that is to take the place of an old one. Only time counts for which the pod's node has
 //! vouched, since the news of a crash may be late. Traffic, scaling and the counts in a status do not wait for that.
+//!
+//! The pod of a Compose service gets the [`Verdict`] as an annotation, since a command waits for it also if no old pod does.
 
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_resource::cache::endings::is_complete;
+use kagero_resource::cache::lasting_address::SERVICE_LABEL;
 use kagero_resource::cache::nodes::CONTACT;
 use kagero_resource::cache::pods::node_name;
 use kagero_resource::cache::storage::annotation;
-use kagero_resource::cache::trial::Trial;
-use kagero_resource::{Cache, ObjectKey};
+use kagero_resource::cache::trial::{self, PENDING, VERDICT, Verdict};
+use kagero_resource::{Cache, ObjectKey, Writer};
+use serde_json::Value;
 
 use crate::Outcome;
 use crate::replicas::ready_since;
@@ -21,10 +26,39 @@ const RESOLUTION: Duration = Duration::from_secs(1);
 const VOUCHER_WAIT: Duration = Duration::from_millis(500);
 /// No voucher is this much older than the reports before it, unless the node's clock has been set back.
 const VOUCHER_LAG_MAX: SignedDuration = SignedDuration::from_secs(120);
+/// In one reconciliation. Their writes cause the next.
+const VERDICTS_MAX: usize = 100;
 /// The longest first trial, for tests.
 #[cfg(test)]
-pub(crate) const TRIAL_END: Duration =
-    kagero_resource::cache::trial::TRIAL_TIME.saturating_add(RESOLUTION);
+pub(crate) const TRIAL_END: Duration = trial::TRIAL_TIME.saturating_add(RESOLUTION);
+
+/// Marks a pod that is about to be created, if it is going to get a verdict.
+pub(crate) fn promise_verdict(pod: &mut Value) {
+    if pod["metadata"]["labels"][SERVICE_LABEL].is_string() {
+        pod["metadata"]["annotations"][VERDICT] = PENDING.into();
+    }
+}
+
+/// Tells those of a workload's pods that wait for a verdict when they have passed.
+pub(crate) fn give_verdicts<'a>(
+    cache: &Cache,
+    (writer, workload): (Writer, &ObjectMeta),
+    pods: impl Iterator<Item = (&'a ObjectKey, &'a Pod)>,
+    now: Timestamp,
+    outcome: &mut Outcome,
+) {
+    let mut given = 0;
+    for (key, pod) in pods.filter(|(_, pod)| Verdict::of(pod) == Some(Verdict::Pending)) {
+        match time_left(cache, pod, trial::monitor(workload), now) {
+            Some(Duration::ZERO) if given < VERDICTS_MAX => {
+                outcome.write(writer.patch::<Pod>(key, Verdict::passing_patch(pod)));
+                given += 1;
+            }
+            Some(time) => outcome.requeue_within(time.max(VOUCHER_WAIT)),
+            None => {}
+        }
+    }
+}
 
 /// Whether the pod is ready, but too briefly to replace another. If so, asks for a reconciliation at the trial's end.
 pub(crate) fn is_on_trial(
@@ -50,7 +84,7 @@ pub(crate) fn time_left(
     if is_complete(pod) {
         return Some(Duration::ZERO);
     }
-    let (ready_at, length) = (ready_since(pod)?, Trial::Replacement(min_ready).length(pod));
+    let (ready_at, length) = (ready_since(pod)?, trial::length(pod, min_ready));
     if length.is_zero() {
         return Some(Duration::ZERO);
     }
@@ -89,7 +123,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::world::World;
+    use crate::world::{Reconcile, World, template};
+    use crate::{Controller, DaemonSets, Deployments, ReplicaSets};
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(1_000_000 + second).unwrap()
@@ -128,6 +163,60 @@ mod tests {
         for ready_at in [-3_600, 900, 1_000, 3_600] {
             let after = |seconds| left(ready_at, Some(ready_at + seconds), 0);
             assert_eq!([-2, 0, 5, 6].map(after), [6_000, 6_000, 1_000, 0]);
+        }
+    }
+
+    /// A workload of this kind whose only pod has just got ready on a Node of Kagero, and that pod's name.
+    fn started(resource: &str, labels: &Value) -> (World, String) {
+        let mut world = World::new();
+        world.create("nodes", json!({"metadata": {"name": "n"}}));
+        let registration = json!({"metadata": {"annotations": {CONTACT: "{}"}}});
+        world.merge("nodes//n", registration);
+        let rules = json!({trial::UPDATE_RULES: r#"{"monitorSeconds":10}"#});
+        let meta = json!({"name": "web", "namespace": "default", "annotations": rules});
+        let spec =
+            json!({"selector": {"matchLabels": labels}, "template": template(labels, "web:1")});
+        world.create(resource, json!({"metadata": meta, "spec": spec}));
+        world.settle(&WORKLOADS);
+        let name = world.names::<Pod>().remove(0);
+        world.run_pod(&name, "n");
+        (world, name)
+    }
+
+    const WORKLOADS: [&dyn Controller; 3] = [&Deployments, &ReplicaSets, &DaemonSets];
+
+    fn verdict_after(world: &mut World, seconds: u64, vouches: bool) -> Option<Verdict> {
+        world.advance_clock(Duration::from_secs(seconds));
+        let voucher = Voucher {
+            until: world.now,
+            received: world.now,
+            revision: world.cache.revision(),
+        };
+        let vouchers = vouches.then(|| ("n".to_owned(), voucher));
+        world.cache.set_vouchers(vouchers.into_iter().collect());
+        world.settle(&WORKLOADS);
+        Verdict::of(&world.pods()[0].1)
+    }
+
+    #[test]
+    fn a_services_pod_passes_by_vouched_time_and_anew_after_a_restart() {
+        let (pending, passed) = (Some(Verdict::Pending), Some(Verdict::Passed));
+        for resource in ["deployments.apps", "daemonsets.apps"] {
+            let (mut world, name) = started(resource, &json!({SERVICE_LABEL: "web"}));
+            assert_eq!(verdict_after(&mut world, 10, true), pending);
+            assert_eq!(verdict_after(&mut world, 60, false), pending);
+            assert_eq!(verdict_after(&mut world, 0, true), passed);
+            // A new leader has no vouchers.
+            assert_eq!(verdict_after(&mut world, 0, false), passed);
+            let state = json!({"running": {"startedAt": world.now}});
+            let status = json!([{"name": "c", "restartCount": 1, "state": state}]);
+            let restart = json!({"status": {"containerStatuses": status}});
+            world.merge(&format!("pods/default/{name}"), restart);
+            assert_eq!(verdict_after(&mut world, 20, true), pending);
+            assert_eq!(verdict_after(&mut world, 1, true), passed);
+
+            let (mut world, _) = started(resource, &json!({"app": "web"}));
+            assert_eq!(verdict_after(&mut world, 60, true), None);
         }
     }
 

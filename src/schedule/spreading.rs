@@ -245,7 +245,9 @@ impl<'a> Search<'a> {
             let pod = cluster.cache.pod_summary(pod_key)?;
             let is_own = pod_key.namespace == key.namespace
                 && pod.controller("ReplicaSet") == Some(&*key.name);
-            if !is_own || matches!(pod.phase(), "Succeeded" | "Failed") {
+            // A node that has never started a failed move's pod may never confirm its end.
+            let is_given_up = pod.phase() == "Pending" && !pod.is_active();
+            if !is_own || is_given_up || matches!(pod.phase(), "Succeeded" | "Failed") {
                 continue;
             }
             let name = pod.node_name()?;

@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
 use kagero_client::duration;
-use kagero_resource::cache::trial;
-use serde::Deserialize;
+use kagero_resource::cache::trial::{self, Verdict};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::room;
+use super::occasion::Occasion;
 use super::signs::Signs;
+use super::{FIRST_START_TIME, room};
 use crate::json::{condition, containers, final_exit, is_complete, name, number};
-use crate::readiness::{Culprit, Snapshot, is_ready};
+use crate::readiness::{Culprit, Snapshot, is_ready, typed};
 use crate::translate::UpdateRules;
 
 /// How long a clear sign of failure must last. A site whose old pod had to stop is then back within half a minute.
@@ -39,15 +38,6 @@ pub fn seconds(count: impl Into<i64>) -> Duration {
     Duration::from_secs(count.into().try_into().unwrap_or(0))
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Occasion {
-    /// No pod of it was ready before the command.
-    Start,
-    Unchanged,
-    /// New pods replace ready ones.
-    Update,
-}
-
 /// What another service does, for which a program may exit. The greatest counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Company {
@@ -67,7 +57,8 @@ pub struct Fault<'s> {
 pub struct Watch {
     rules: UpdateRules,
     occasion: Occasion,
-    has_given_limit: bool,
+    /// Whether only the time limit ends the wait for a slow start: the user has set it, or no ready pod is replaced.
+    is_patient: bool,
     /// The time of the last look.
     now: Option<Instant>,
     /// The new pods, by name.
@@ -85,8 +76,8 @@ struct Trial {
     ready_after: Option<i64>,
     phase: Phase,
     since: Instant,
-    /// How long it must be ready, in that phase.
-    length: Duration,
+    /// Whether it has been ready for long enough.
+    has_passed: bool,
     /// How often its probes had failed at the last look.
     failed_probes: i64,
     /// When a probe of the ready pod last failed.
@@ -137,7 +128,7 @@ impl Watch {
         Self {
             rules,
             occasion,
-            has_given_limit,
+            is_patient: has_given_limit || occasion != Occasion::Update,
             now: None,
             pods: BTreeMap::new(),
             company: Company::Steady,
@@ -153,16 +144,20 @@ impl Watch {
             let (phase, failed_probes) = (Phase::of(pod), snapshot.count(pod, "Unhealthy"));
             let mut trial = known.remove(name(pod)).unwrap_or_else(|| {
                 // A pod of an earlier version, which has become the newest again, has its history.
-                let is_old = is_first_look && is_ready(pod);
+                let is_old =
+                    is_first_look && (is_ready(pod) || self.occasion == Occasion::Recovery);
                 Trial::new(pod, if is_old { exits(pod) } else { 0 }, now)
             });
             if trial.phase != phase {
                 (trial.phase, trial.since, trial.stirred_at) = (phase, now, now);
                 (trial.signs, trial.read_at) = (Signs::default(), None);
             }
+            let had_passed = std::mem::take(&mut trial.has_passed);
             if let Phase::Ready(exits) = trial.phase {
-                if trial.ready_after.replace(exits) != Some(exits) {
-                    trial.length = self.trial_length(pod);
+                trial.ready_after = Some(exits);
+                trial.has_passed = self.has_passed(pod, now - trial.since);
+                if trial.has_passed && !had_passed {
+                    trial.read_at = None;
                 }
                 if failed_probes > trial.failed_probes && now - trial.since > REPORT_TIME {
                     trial.doubted_at.get_or_insert(now);
@@ -176,7 +171,11 @@ impl Watch {
             !is_ready(pod) && !is_complete(pod) && exits(pod) == 0 && !waits
         };
         let is_coming = self.pods.is_empty() && snapshot.pods_of(workload).next().is_some();
-        self.company = if self.occasion == Occasion::Unchanged {
+        let has_stayed_ready = self.occasion == Occasion::Recovery
+            && self.company == Company::Steady
+            && !self.pods.is_empty()
+            && snapshot.new_pods(workload).all(is_ready);
+        self.company = if self.occasion == Occasion::Unchanged || has_stayed_ready {
             Company::Steady
         } else if is_coming || snapshot.new_pods(workload).any(is_starting) {
             Company::Starting
@@ -185,13 +184,17 @@ impl Watch {
         };
     }
 
-    fn trial_length(&self, pod: &Value) -> Duration {
-        let trial = match self.occasion {
-            Occasion::Update => trial::Trial::Replacement(seconds(self.rules.monitor_seconds)),
-            Occasion::Start | Occasion::Unchanged => trial::Trial::FirstStart,
-        };
-        // A pod in a form that this release cannot read gets just the time that is asked for.
-        trial.length(&Pod::deserialize(pod).unwrap_or_default())
+    /// `seen` is how long this command has seen the pod ready.
+    fn has_passed(&self, pod: &Value, seen: Duration) -> bool {
+        if !self.occasion.is_tried() {
+            return seen >= FIRST_START_TIME;
+        }
+        let pod = typed(pod);
+        match Verdict::of(&pod) {
+            Some(verdict) => verdict == Verdict::Passed,
+            // A leader of c41cf81e gives none.
+            None => seen >= trial::length(&pod, seconds(self.rules.monitor_seconds)),
+        }
     }
 
     pub fn company(&self) -> Company {
@@ -200,23 +203,24 @@ impl Watch {
 
     /// Whether a new pod is ready, but not yet for long enough.
     pub fn is_on_trial(&self) -> bool {
-        let is_update = self.occasion == Occasion::Update;
+        let is_tried = self.occasion.is_tried();
         let is_young = |trial: &Trial| {
             matches!(trial.phase, Phase::Ready(_))
-                && (self.age(trial.since) < trial.length
+                && (!trial.has_passed
                     || trial
                         .doubted_at
-                        .is_some_and(|it| is_update && self.age(it) < trial.checking_time))
+                        .is_some_and(|it| is_tried && self.age(it) < trial.checking_time))
         };
         self.pods.values().any(is_young)
     }
 
     /// How long a pod may fail to be pulled or created, if that is shorter than usual. It allows a second pull.
     pub fn stuck_time(&self) -> Option<Duration> {
-        (self.occasion == Occasion::Update && self.made_room_at.is_none()).then_some(SHORT_PATIENCE)
+        (self.occasion.is_tried() && self.made_room_at.is_none()).then_some(SHORT_PATIENCE)
     }
 
-    /// The containers whose [`Signs`] are due: those that do not answer, and once those that end their trial.
+    /// The containers whose [`Signs`] are due: those that do not answer, and those that end their trial. These are also
+    /// read shortly before, while the old pod still serves.
     pub fn unclear<'s>(&self, snapshot: &'s Snapshot, workload: &'s Value) -> Vec<Culprit<'s>> {
         let due = |pod: &'s Value| {
             let trial = &self.pods[name(pod)];
@@ -227,9 +231,10 @@ impl Watch {
                     Culprit::in_pod(pod)
                 }
                 Phase::Ready(_)
-                    if self.occasion == Occasion::Update
+                    if self.occasion.is_tried()
                         && trial.read_at.is_none()
-                        && self.age(trial.since) >= trial.length =>
+                        && (trial.has_passed
+                            || self.age(trial.since) >= seconds(self.rules.monitor_seconds)) =>
                 {
                     Culprit::all(pod).find(|it| it.port().is_some())
                 }
@@ -312,7 +317,7 @@ impl Watch {
 
     fn exit<'s>(&mut self, pod: &'s Value, company: Company) -> Option<Fault<'s>> {
         let (trial, count) = (self.pods.get_mut(name(pod))?, exits(pod));
-        if self.occasion != Occasion::Update || count == 0 {
+        if !self.occasion.is_tried() || count == 0 {
             return None;
         }
         let culprit = Culprit::all(pod).max_by_key(|it| exits_of(*it))?;
@@ -342,8 +347,7 @@ impl Watch {
         let since = self.pods[name(pod)].since;
         let is_moving =
             |it: &Trial| it.phase != Phase::Unscheduled && self.age(it.since) < patience;
-        if self.occasion != Occasion::Update
-            || self.has_given_limit
+        if self.is_patient
             || self.age(since.max(self.made_room_at.unwrap_or(since))) < patience
             || snapshot.has_stopping_pod(workload)
             || self.pods.values().any(is_moving)
@@ -364,18 +368,17 @@ impl Watch {
             culprit.obstacle()?,
             self.age(self.pods[name(culprit.pod)].since),
         );
-        (self.occasion == Occasion::Update && age >= SHORT_PATIENCE)
+        (self.occasion.is_tried() && age >= SHORT_PATIENCE)
             .then(|| format!("cannot be created: {cause}"))
     }
 
     fn unready(&self, snapshot: &Snapshot, culprit: Culprit<'_>) -> Option<String> {
         let trial = &self.pods[name(culprit.pod)];
         let (age, start) = (self.age(trial.since), seconds(self.rules.start_seconds));
-        let is_update = self.occasion == Occasion::Update;
         let shown = duration::format(Duration::from_secs(age.as_secs()));
         if let Some(port) = culprit.port() {
             let calm = self.age(trial.stirred_at);
-            let patience = if is_update {
+            let patience = if self.occasion.is_tried() {
                 SHORT_PATIENCE
             } else {
                 CALM_PATIENCE
@@ -389,12 +392,12 @@ impl Watch {
                 ));
             }
             let is_late = calm >= SILENT_PATIENCE || age >= LONG_PATIENCE;
-            return (is_update && is_late && !self.has_given_limit).then(|| {
+            return (is_late && !self.is_patient).then(|| {
                 format!("has not answered on port {port} for {shown}\n{SLOW_START}, or with --wait-timeout")
             });
         }
         let probe = &culprit.spec()["readinessProbe"];
-        if probe.is_null() || !is_update && !self.rules.is_awaited {
+        if probe.is_null() || !self.occasion.is_tried() && !self.rules.is_awaited {
             return None;
         }
         let said = snapshot.newest_warning(culprit.pod);
@@ -429,7 +432,7 @@ impl Trial {
             ready_after: None,
             phase: Phase::of(pod),
             since: now,
-            length: Duration::ZERO,
+            has_passed: false,
             failed_probes: 0,
             doubted_at: None,
             checking_time: times.max().unwrap_or_default(),

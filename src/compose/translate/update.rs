@@ -1,6 +1,6 @@
 //! How a service's new version replaces the old one.
 
-use kagero_resource::cache::trial::TRIAL_TIME;
+use kagero_resource::cache::trial::{TRIAL_TIME, UPDATE_RULES};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -16,14 +16,12 @@ const PROGRESS_SECONDS: i32 = 600;
 const MONITOR_SECONDS: i32 = TRIAL_TIME.as_secs() as i32;
 /// A health check makes that time longer by at most this much.
 const CHECKING_SECONDS_MAX: i32 = 10;
-/// On a workload: its [`UpdateRules`], unless they are the default ones.
-const RULES: &str = "compose.kagero.dev/update";
 
 /// What a command must know, beyond a workload's spec, to judge its new pods.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct UpdateRules {
-    /// The time that it asks of a replacement's [trial](kagero_resource::cache::trial).
+    /// The time that it asks of a replacement's [trial](kagero_resource::cache::trial). The controllers read it too.
     pub monitor_seconds: i32,
     /// So long, a container may be unready for any reason but an exit.
     pub start_seconds: i32,
@@ -49,7 +47,8 @@ impl Default for UpdateRules {
 
 impl UpdateRules {
     pub fn of(workload: &Value) -> Self {
-        serde_json::from_str(text(&workload["metadata"]["annotations"][RULES])).unwrap_or_default()
+        serde_json::from_str(text(&workload["metadata"]["annotations"][UPDATE_RULES]))
+            .unwrap_or_default()
     }
 
     fn read(members: &[Service<'_>]) -> Self {
@@ -115,7 +114,7 @@ pub fn translate(members: &[Service<'_>], workload: &mut Value) {
         .starts_first()
         .unwrap_or_else(|| has_site && can_run_twice(workload));
     if rules != UpdateRules::default() {
-        workload["metadata"]["annotations"][RULES] = json!(rules).to_string().into();
+        workload["metadata"]["annotations"][UPDATE_RULES] = json!(rules).to_string().into();
     }
     let (update, spec) = (owner.update_config(), &mut workload["spec"]);
     let step = match update.get("parallelism").number::<u16>() {
@@ -250,6 +249,11 @@ mod tests {
         };
         assert_eq!(UpdateRules::of(&patient), expected);
         assert_eq!(patient["spec"]["minReadySeconds"], 20);
+        for (workload, seconds) in [(&plain, 5), (&patient, 20)] {
+            let meta = serde_json::from_value(workload["metadata"].clone()).unwrap();
+            let asked = kagero_resource::cache::trial::monitor(&meta);
+            assert_eq!(asked.as_secs(), seconds);
+        }
         assert_eq!(patient["spec"]["template"], plain["spec"]["template"]);
         for (interval, monitor) in [("2s", 11), ("5s", 10), ("30s", 5)] {
             let check = json!({"healthcheck": {"test": ["CMD", "true"], "interval": interval}});

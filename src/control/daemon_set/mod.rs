@@ -29,7 +29,7 @@ use super::claim::{ControllerRefManager, adopters, controlling_owners, may_adopt
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::time_until_available;
-use super::{Adopters, Controller, Outcome, ReconcileError};
+use super::{Adopters, Controller, Outcome, ReconcileError, trial};
 
 const COMPONENT: &str = "daemonset-controller";
 const WRITER: Writer = Writer {
@@ -129,11 +129,13 @@ impl Controller for DaemonSets {
                 daemon_pods.rolling_update(&mut control, &mut outcome);
             }
         }
-        daemon_pods.update_status(&mut outcome);
         let pods = daemon_pods
             .nodes
             .values()
             .flat_map(|node_pods| &node_pods.pods);
+        let tried = pods.clone().map(|(key, pod)| (*key, &***pod));
+        trial::give_verdicts(cache, (WRITER, &set.metadata), tried, now, &mut outcome);
+        daemon_pods.update_status(&mut outcome);
         let revisions_in_use: BTreeSet<&str> = pods
             .map(|(_, pod)| history::revision_label(&pod.metadata))
             .collect();
@@ -331,7 +333,7 @@ impl<'a> DaemonPods<'a> {
 
     /// Builds a pod that the scheduler can bind only to this node.
     fn new_pod(&self, node: &str, control: &mut PodControl<'_>) -> Value {
-        let mut pod = control.pod_with_generated_name(self.cache, Some(&self.spec.template));
+        let mut pod = control.replica(self.cache, Some(&self.spec.template));
         ensure_object(&mut pod["metadata"], "labels")[REVISION_LABEL] = json!(self.current_hash);
         let spec = self.spec.template.spec.clone().map(with_tolerations);
         pod["spec"] = json!(spec);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 use kagero_resource::cache::pods::{is_active, is_bound, is_ready, node_name};
+use kagero_resource::cache::spreading::{Move, MovePhase};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -277,6 +278,26 @@ fn only_a_roll_out_waits_for_a_trial() {
     assert_eq!(start(&mut world), (json!(2), Some(TRIAL_END)));
     world.advance_clock(TRIAL_END);
     assert_eq!(start(&mut world), (json!(1), None));
+}
+
+#[test]
+fn a_move_whose_new_pod_never_starts_leaves_its_surge_to_a_roll_out() {
+    let mut world = world(&json!({"replicas": 2}));
+    settle_all(&mut world);
+    let (key, pod) = world.pods().remove(0);
+    let mark = Move {
+        uid: pod.metadata.uid.clone().unwrap(),
+        since: world.now,
+        phase: MovePhase::Running,
+    };
+    world.patch(&format!("pods/default/{}", key.name), mark.patch());
+    world.settle(&CONTROLLERS);
+    assert_eq!(world.pods().len(), 3);
+    set_image(&mut world, "web:2");
+    // The change of a Deployment does not wake its ReplicaSets.
+    world.settle(&[&Deployments]);
+    world.settle(&CONTROLLERS);
+    assert_eq!(replica_set_sizes(&world), ["web:1 2", "web:2 1"]);
 }
 
 /// Conformance: `deployment-recreate`.

@@ -94,7 +94,7 @@ impl<'a> Attempt<'a> {
         let (mut deleted, mut unwanted) = (BTreeSet::new(), None);
         match step {
             Step::Create => {
-                let mut new = control.pod_with_generated_name(cache, desired.template);
+                let mut new = control.replica(cache, desired.template);
                 new["metadata"]["annotations"][CREATED_FOR_MOVE] = self.mark.id().into();
                 control.create(new, outcome);
             }

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::storage::annotation;
-use super::{Cache, ObjectKey, controller_of};
-use crate::{Request, ResourceName, Verb};
+use super::{Cache, ObjectKey, controller_of, marks};
+use crate::Request;
 
 /// Annotation of a Deployment, a ReplicaSet or their template. With `false`, no pod is moved. With `true`, pods are moved in
 /// spite of [`Hindrance::Scratch`] and [`Hindrance::NoSurge`].
@@ -60,27 +60,18 @@ impl Move {
 
     /// The merge patch that gives the pod this move.
     pub fn patch(&self) -> Value {
-        mark_patch(&self.uid, Some(&json!(self).to_string()))
+        marks::patch(&self.uid, MOVE, Some(&json!(self).to_string()))
     }
 
     /// The merge patch that takes this move from the pod.
     pub fn removal_patch(&self) -> Value {
-        mark_patch(&self.uid, None)
+        marks::patch(&self.uid, MOVE, None)
     }
 
     /// Whether the request changes a pod's move, and nothing else.
     pub fn is_all_of(request: &Request) -> bool {
-        let Verb::Patch(_, patch) = &request.verb else {
-            return false;
-        };
-        let meta = &patch["metadata"];
-        let is_mark = |uid| *patch == mark_patch(uid, meta["annotations"][MOVE].as_str());
-        meta["uid"].as_str().is_some_and(is_mark) && request.resource == ResourceName::of::<Pod>()
+        marks::is_all_of(request, MOVE)
     }
-}
-
-fn mark_patch(uid: &str, text: Option<&str>) -> Value {
-    json!({"metadata": {"uid": uid, "annotations": {MOVE: text}}})
 }
 
 /// Why the pods of a ReplicaSet are not moved.
@@ -119,7 +110,11 @@ pub fn hindrance(cache: &Cache, set: &ReplicaSet, pod: &Pod) -> Option<Hindrance
                 || set.status.as_ref().is_some_and(|it| it.replicas > 0)
         };
         let mut sets = cache.owned_by::<ReplicaSet>(namespace, &owner.uid);
+        // A move's extra pod may take the whole surge, so that the newest set has no pod yet.
+        let is_outdated =
+            status.is_some_and(|it| it.updated_replicas.unwrap_or(0) < it.replicas.unwrap_or(0));
         spec.is_some_and(|spec| spec.paused == Some(true))
+            || is_outdated
             || status.and_then(|it| it.observed_generation) < deployment.metadata.generation
             || sets.any(|(_, other)| other.metadata.uid != set.metadata.uid && has_pods(other))
     };

@@ -1,48 +1,94 @@
 //! When a new pod is good. A pod without a probe is ready until it crashes, so it must first have been ready for a while.
 //!
-//! The controllers (`control/trial.rs`) and `kagero compose` (`compose/rollout/watch.rs`) each measure that time.
+//! The controllers measure that time (`control/trial.rs`). `kagero compose` reads their [`Verdict`].
 
 use std::time::Duration;
 
 use imbl::OrdMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_store::Revision;
+use serde_json::Value;
 
-use super::Cache;
+use super::storage::annotation;
+use super::{Cache, marks};
+use crate::Request;
 
-/// For a pod that replaces none. It is enough to notice a program that fails at once.
-pub const FIRST_START_TIME: Duration = Duration::from_secs(2);
+/// Annotation of a pod of a Compose service: its [`Verdict`].
+pub const VERDICT: &str = "kagero.dev/trial";
+/// The value of [`VERDICT`] with which such a pod is created.
+pub const PENDING: &str = "pending";
+/// Annotation of a Compose service's workload: the rules of its updates as JSON, unless they are the default ones.
+pub const UPDATE_RULES: &str = "compose.kagero.dev/update";
+
 /// For a replacement that lacks a probe, or has ended before. Swarm's `monitor` is as long.
 pub const TRIAL_TIME: Duration = Duration::from_secs(5);
 /// For one of which both is true, since a crash loop has many attempts.
 const RETRIAL_TIME: Duration = Duration::from_secs(20);
 
-/// Why a pod is tried.
-#[derive(Clone, Copy, Debug)]
-pub enum Trial {
-    /// It replaces no pod.
-    FirstStart,
-    /// It replaces a pod, and its workload asks for this much time: `minReadySeconds`, or Compose's `monitor`.
-    Replacement(Duration),
+/// How long the pod must be ready without a restart. Its workload has `asked` for `minReadySeconds`, or for [`monitor`].
+pub fn length(pod: &Pod, asked: Duration) -> Duration {
+    let has_probe = |it: &Container| it.readiness_probe.is_some() || it.startup_probe.is_some();
+    let is_probed = pod.spec.iter().flat_map(|it| &it.containers).all(has_probe);
+    asked.max(match (is_probed, restarts(pod) > 0) {
+        (true, false) => Duration::ZERO,
+        (true, true) | (false, false) => TRIAL_TIME,
+        (false, true) => RETRIAL_TIME,
+    })
 }
 
-impl Trial {
-    /// How long the pod must be ready without a restart.
-    pub fn length(self, pod: &Pod) -> Duration {
-        let Self::Replacement(asked) = self else {
-            return FIRST_START_TIME;
-        };
-        let has_probe = |it: &Container| it.readiness_probe.is_some() || it.startup_probe.is_some();
-        let is_probed = pod.spec.iter().flat_map(|it| &it.containers).all(has_probe);
-        let statuses = pod.status.iter().flat_map(|it| &it.container_statuses);
-        let has_restarted = statuses.flatten().any(|it| it.restart_count > 0);
-        asked.max(match (is_probed, has_restarted) {
-            (true, false) => Duration::ZERO,
-            (true, true) | (false, false) => TRIAL_TIME,
-            (false, true) => RETRIAL_TIME,
+/// The time that a Compose service's workload asks for.
+pub fn monitor(workload: &ObjectMeta) -> Duration {
+    let rules = annotation(workload, UPDATE_RULES).unwrap_or_default();
+    let rules: Value = serde_json::from_str(rules).unwrap_or_default();
+    let seconds = rules["monitorSeconds"].as_u64();
+    seconds.map_or(TRIAL_TIME, |it| {
+        Duration::from_secs(it.min(u32::MAX.into()))
+    })
+}
+
+fn restarts(pod: &Pod) -> i64 {
+    let statuses = pod.status.iter().flat_map(|it| &it.container_statuses);
+    statuses
+        .flatten()
+        .map(|it| i64::from(it.restart_count))
+        .sum()
+}
+
+/// The state of the trial of a pod's present containers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// They are not ready, or not yet for long enough.
+    Pending,
+    /// This holds until one of them restarts.
+    Passed,
+}
+
+impl Verdict {
+    /// `None` if the pod gets none: it is no Compose service's, or a leader of c41cf81e has created it.
+    pub fn of(pod: &Pod) -> Option<Self> {
+        Some(if annotation(&pod.metadata, VERDICT)? == passed(pod) {
+            Self::Passed
+        } else {
+            Self::Pending
         })
     }
+
+    /// The merge patch that lets the pod pass.
+    pub fn passing_patch(pod: &Pod) -> Value {
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        marks::patch(uid, VERDICT, Some(&passed(pod)))
+    }
+
+    /// Whether the request changes a pod's verdict, and nothing else.
+    pub fn is_all_of(request: &Request) -> bool {
+        marks::is_all_of(request, VERDICT)
+    }
+}
+
+fn passed(pod: &Pod) -> String {
+    format!("passed:{}", restarts(pod))
 }
 
 /// A node's word that its pods' statuses lack no news. It is kept only in the leader's memory.
@@ -96,9 +142,8 @@ mod tests {
                 "status": {"containerStatuses": [{"name": "c", "restartCount": restarts}]},
             });
             let pod = serde_json::from_value(pod).unwrap();
-            let trial = Trial::Replacement(Duration::from_secs(asked));
-            assert_eq!(trial.length(&pod).as_secs(), expected);
-            assert_eq!(Trial::FirstStart.length(&pod), FIRST_START_TIME);
+            let length = length(&pod, Duration::from_secs(asked));
+            assert_eq!(length.as_secs(), expected);
         }
     }
 }

@@ -198,6 +198,24 @@ fn a_machine_must_settle_and_only_a_later_return_repeats_a_failed_move() {
 }
 
 #[test]
+fn a_deleted_pod_holds_up_a_move_only_if_it_has_started() {
+    for (phase, expected) in [("Pending", Some("n3")), ("Running", None)] {
+        let mut objects = site(&[2, 1, 0]);
+        for (which, patch) in [
+            ("set", json!({"spec": {"replicas": 2}})),
+            ("n2", json!({"spec": {"unschedulable": true}})),
+            (
+                "n2-0",
+                json!({"metadata": {"deletionTimestamp": NOW}, "status": {"phase": phase}}),
+            ),
+        ] {
+            objects = with(objects, which, &patch);
+        }
+        assert_eq!(target(&objects).as_deref(), expected);
+    }
+}
+
+#[test]
 fn a_budget_counts_the_new_pod() {
     let with_budget = |desired: i32| {
         let status = json!({"currentHealthy": 2, "desiredHealthy": desired, "disruptionsAllowed": 0, "expectedPods": 2});

@@ -1,8 +1,8 @@
 //! Submits the controllers' writes. Writes that are made on behalf of a user go through the admission webhooks.
 //!
 //! A pod that a ReplicaSet creates is admitted as if the user had created it. Only that ReplicaSet waits for the
-//! webhooks; all other writes are submitted meanwhile. Status updates, Events and a pod's [`Move`] skip admission,
-//! because no user requested them.
+//! webhooks; all other writes are submitted meanwhile. Status updates, Events, and a pod's [`Move`] and
+//! [`Verdict`] skip admission, because no user requested them.
 //!
 //! A *key* is the namespace and name of an object that a controller reconciles.
 
@@ -15,6 +15,7 @@ use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::replica::StoreHandle;
 use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use kagero_resource::cache::spreading::Move;
+use kagero_resource::cache::trial::Verdict;
 use kagero_resource::plan::may_need_webhooks;
 use kagero_resource::schema::json::memory_bytes;
 use kagero_resource::{Reply, Request, ResourceName, Status, Verb};
@@ -172,7 +173,8 @@ struct LookupResult {
 impl WebhookLookup {
     /// Whether a controller's write needs admission.
     fn needs_admission(&mut self, view: &View, request: &Request) -> bool {
-        if request.subresource.is_some() || Move::is_all_of(request) {
+        if request.subresource.is_some() || Move::is_all_of(request) || Verdict::is_all_of(request)
+        {
             return false;
         }
         let verb = discriminant(&request.verb);
@@ -360,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_skips_admission_if_it_changes_only_a_move() {
+    fn a_patch_skips_admission_if_it_changes_only_a_mark() {
         let mark = Move {
             uid: "u".to_owned(),
             since: jiff::Timestamp::UNIX_EPOCH,
@@ -371,6 +373,7 @@ mod tests {
         for (patch, expected) in [
             (mark.patch(), false),
             (mark.removal_patch(), false),
+            (Verdict::passing_patch(&Pod::default()), false),
             (with_label, true),
             (json!({"metadata": {"uid": "u"}}), true),
         ] {

@@ -12,6 +12,7 @@ struct Stage {
     company: Company,
     signs: Signs,
     failed_probes: i64,
+    verdict: Option<&'static str>,
 }
 
 fn probed() -> Value {
@@ -43,6 +44,7 @@ impl Stage {
             company: Company::Steady,
             signs: Signs::default(),
             failed_probes: 0,
+            verdict: None,
         }
     }
 
@@ -59,9 +61,12 @@ impl Stage {
         };
         let status = json!({"containerStatuses": [status], "conditions": [{"type": "Ready", "status": ready}]});
         let workload = json!({"kind": "Deployment", "spec": {"template": {}}});
+        let meta = json!({"annotations": self.verdict.map(|it| json!({trial::VERDICT: it}))});
         let snapshot = Snapshot {
             objects: Vec::new(),
-            pods: vec![json!({"spec": {"containers": [self.container]}, "status": status})],
+            pods: vec![
+                json!({"metadata": meta, "spec": {"containers": [self.container]}, "status": status}),
+            ],
             warnings: vec![
                 json!({"reason": "Unhealthy", "message": "no", "count": 1});
                 self.failed_probes as usize
@@ -88,7 +93,11 @@ impl Stage {
 #[test]
 fn an_exit_fails_an_update_but_no_first_start() {
     for status in [ended(0, "Error"), running(true, 1)] {
-        for (occasion, fails) in [(Occasion::Update, true), (Occasion::Start, false)] {
+        for (occasion, fails) in [
+            (Occasion::Update, true),
+            (Occasion::Restart, true),
+            (Occasion::Start, false),
+        ] {
             let mut stage = Stage::new(occasion, probed());
             assert_eq!(stage.at(0, &running(true, 0)), None);
             let expected = fails.then(|| "exited with code 1 (Error)".to_owned());
@@ -97,6 +106,11 @@ fn an_exit_fails_an_update_but_no_first_start() {
     }
     let mut returning = Stage::new(Occasion::Update, probed());
     assert_eq!(returning.at(0, &running(true, 7)), None);
+
+    let mut crashing = Stage::new(Occasion::Recovery, probed());
+    assert_eq!(crashing.at(0, &ended(2, "Error")), None);
+    assert_eq!(crashing.at(20, &running(true, 3)), None);
+    assert!(crashing.at(23, &ended(3, "Error")).is_some());
 }
 
 #[test]
@@ -147,7 +161,7 @@ fn patience_with_a_closed_port_depends_on_what_the_program_does() {
     slow.watch.rules.start_seconds = 900;
     assert_eq!(slow.gives_up(false), Some(900));
     let mut told = update();
-    told.watch.has_given_limit = true;
+    told.watch.is_patient = true;
     assert_eq!(told.gives_up(false), None);
 
     let first = || Stage::new(Occasion::Start, probed());
@@ -186,7 +200,44 @@ fn a_failing_health_check_ends_an_update_or_a_dependency() {
 }
 
 #[test]
-fn a_trial_is_as_long_as_that_of_the_controllers() {
+fn only_the_verdict_ends_a_trial() {
+    for occasion in [Occasion::Update, Occasion::Restart, Occasion::Recovery] {
+        let mut stage = Stage::new(occasion, json!({"name": "web"}));
+        for (second, verdict, is_on_trial) in [
+            (0, trial::PENDING, true),
+            (600, "passed:0", true),
+            (601, "passed:1", false),
+        ] {
+            stage.verdict = Some(verdict);
+            assert_eq!(stage.at(second, &running(true, 1)), None);
+            assert_eq!(stage.watch.is_on_trial(), is_on_trial, "{second}");
+        }
+        let is_steady = stage.watch.company() == Company::Steady;
+        assert_eq!(is_steady, occasion == Occasion::Recovery);
+    }
+    let mut first = Stage::new(Occasion::Start, json!({"name": "web"}));
+    first.verdict = Some(trial::PENDING);
+    for second in [0, 2] {
+        assert_eq!(first.at(second, &running(true, 0)), None);
+    }
+    assert!(!first.watch.is_on_trial());
+}
+
+#[test]
+fn a_closed_port_is_found_before_the_verdict_and_with_it() {
+    for (second, verdict) in [(5, trial::PENDING), (8, "passed:0")] {
+        let mut stage = Stage::new(Occasion::Update, probed()).listening("0.0.0.0:80");
+        stage.verdict = Some(trial::PENDING);
+        for earlier in 0..second {
+            assert_eq!(stage.at(earlier, &running(true, 0)), None);
+        }
+        (stage.signs.listeners, stage.verdict) = (Some(Vec::new()), Some(verdict));
+        assert!(stage.at(second, &running(true, 0)).is_some(), "{second}");
+    }
+}
+
+#[test]
+fn without_a_verdict_a_trial_is_as_long_as_that_of_the_controllers() {
     for (occasion, restarts, expected) in [
         (Occasion::Start, 0, 2),
         (Occasion::Unchanged, 1, 2),
