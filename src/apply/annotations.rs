@@ -22,7 +22,7 @@ const HOOKS: [(&str, &[&str]); 2] = [
         &["PreSync", "Sync", "PostSync", "Skip"],
     ),
 ];
-/// The annotations that forbid pruning.
+/// The annotations that forbid pruning. Flux also takes its own as a label.
 const KEEPERS: [(&str, &str); 3] = [
     ("helm.sh/resource-policy", "keep"),
     ("argocd.argoproj.io/sync-options", "Prune=false"),
@@ -34,6 +34,9 @@ const NOT_FOR_CLUSTER: [(&str, &str); 2] = [
     ("config.kubernetes.io/local-config", "true"),
     ("kustomize.toolkit.fluxcd.io/ssa", "Ignore"),
 ];
+
+/// The annotation under which an existing object is left as it is.
+const ONLY_CREATED: (&str, &str) = ("kustomize.toolkit.fluxcd.io/ssa", "IfNotPresent");
 
 /// What becomes of an object that another tool would create at a certain moment, with the warning that says so.
 pub(crate) enum Hook {
@@ -67,16 +70,18 @@ impl Hook {
 }
 
 pub(crate) fn forbids_pruning(object: &Value) -> bool {
-    KEEPERS
-        .iter()
-        .any(|(name, value)| lists(annotation(object, name), value))
+    KEEPERS.iter().any(|(name, value)| {
+        let label = text(&object["metadata"]["labels"][name]);
+        lists(annotation(object, name), value) || lists(label, value)
+    })
 }
 
 pub(crate) fn is_only_created(object: &Value) -> bool {
-    lists(
-        annotation(object, "kustomize.toolkit.fluxcd.io/ssa"),
-        "IfNotPresent",
-    )
+    lists(annotation(object, ONLY_CREATED.0), ONLY_CREATED.1)
+}
+
+pub(crate) fn mark_only_created(object: &mut Value) {
+    object["metadata"]["annotations"][ONLY_CREATED.0] = ONLY_CREATED.1.into();
 }
 
 fn annotation<'a>(object: &'a Value, name: &str) -> &'a str {

@@ -11,6 +11,7 @@ use crate::api::{
     Api, Written, delete, deletion_by_uid, dry_run, is_outage, is_webhook_down, items, text, uid,
 };
 use crate::kinds::{DEFINITION, Kinds, Stage, is_custom_group};
+use crate::random::agreement::disagreement;
 use crate::rehearsal::{self, prerequisites};
 use crate::report::{Action, Error, Identity, Problem, Reference};
 use crate::set::{Object, Set, SetId, duplicates};
@@ -103,6 +104,7 @@ pub(crate) async fn check_all<'a>(
 ) -> Result<Checked<'a>, Error> {
     let mut kinds = Kinds::new(api);
     let (targets, mut waiting) = resolve(&mut kinds, set, rules).await?;
+    require_agreement(api, &targets).await?;
     let mut checker = Checker {
         api,
         kinds,
@@ -167,6 +169,31 @@ pub(crate) async fn check_all<'a>(
     } else {
         Err(Error::Refused(refusals))
     }
+}
+
+/// Refuses a set in which one random value of a chart would become two.
+async fn require_agreement(api: &dyn Api, targets: &[Target<'_>]) -> Result<(), Error> {
+    let mut drawn = Vec::new();
+    for target in targets.iter().filter(|it| it.is_drawn()) {
+        let Reference {
+            namespace, name, ..
+        } = &target.reference;
+        let live = api.get(&target.resource, namespace, name).await;
+        let live = live.map_err(|status| Error::refused(target.problem(&status)))?;
+        drawn.push((target, live));
+    }
+    // Each chart has its own origin.
+    let mut fields = BTreeMap::<_, Vec<_>>::new();
+    for (target, live) in &drawn {
+        let of_chart = fields.entry(target.origin).or_default();
+        of_chart.extend(target.random_fields(live.as_ref()));
+    }
+    for (origin, fields) in &fields {
+        if let Some((object, why)) = disagreement(fields) {
+            return Err(Error::refused(Problem::new(origin, Some(object), why)));
+        }
+    }
+    Ok(())
 }
 
 /// Finds the resource of each object. Also returns the objects that wait for their kind.
@@ -236,9 +263,9 @@ impl Checker<'_> {
             if target.is_only_created {
                 return Ok(Verdict::Take(Action::Unchanged));
             }
-            if let Err(why) = target.keep_random(live, self.has_new_settings) {
-                return Ok(Verdict::Conflict(why));
-            }
+        }
+        if let Err(why) = target.keep_random(live.as_ref(), self.has_new_settings) {
+            return Ok(Verdict::Conflict(why));
         }
         let tried = self.api.write(target.trial()).await;
         let action = match (&live, &tried) {

@@ -127,6 +127,7 @@ impl<'a> Pass<'a> {
                     _ => forecast.add(&object, Action::Deleted),
                 },
                 Fate::Keep | Fate::Release => forecast.add(&object, Action::Kept),
+                Fate::Hold(why) => forecast.held.push(Problem::new("", Some(&object), why)),
                 Fate::Forget => {}
             }
         }
@@ -226,6 +227,10 @@ impl<'a> Pass<'a> {
                 }
                 Fate::Keep => {
                     self.report.add(&object, Action::Kept);
+                    continue;
+                }
+                Fate::Hold(why) => {
+                    self.report.held.push(Problem::new("", Some(&object), why));
                     continue;
                 }
                 Fate::Release => self.report.add(&object, Action::Kept),

@@ -1,9 +1,13 @@
 //! Keeps what a chart draws at random, such as a password or a certificate, as the cluster has it. Two runs of the chart
 //! show where that is.
 
+pub(crate) mod agreement;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
+
+use crate::api::items;
 
 /// Fewer equal bytes between two random parts may be chance.
 const FIXED_BYTES_MIN: usize = 3;
@@ -14,73 +18,93 @@ const PEM_BYTES_MAX: usize = 16 << 10;
 /// A shorter word before `=` is a key, and no base64.
 const PADDED_BYTES_MIN: usize = 16;
 
-/// Puts the values of `live` where `new` and `other` differ. The error names a field whose random part cannot be found.
-pub(crate) fn keep(new: &mut Value, other: &Value, live: &Value) -> Result<(), String> {
-    let is_secret = new["kind"] == "Secret";
-    for (key, value) in new.as_object_mut().into_iter().flatten() {
-        keep_in(
-            key,
-            value,
-            &other[key],
-            &live[key],
-            is_secret && key == "data",
-        )?;
-    }
-    Ok(())
+/// Where a field is in its object.
+struct Place<'a> {
+    path: &'a str,
+    is_base64: bool,
 }
 
-fn keep_in(
-    field: &str,
+/// Takes a field of the first run, of the other, and of the cluster or null.
+type Visitor<'a> = dyn FnMut(&Place<'_>, &mut Value, &Value, &Value) + 'a;
+
+impl Place<'_> {
+    fn bytes(&self, value: &Value) -> Vec<u8> {
+        let Value::String(text) = value else {
+            return value.to_string().into_bytes();
+        };
+        match STANDARD.decode(text) {
+            Ok(bytes) if self.is_base64 => bytes,
+            _ => text.clone().into_bytes(),
+        }
+    }
+}
+
+/// Puts the values of `live` where `new` and `other` differ. The error names a field whose random part cannot be found.
+pub(crate) fn keep(new: &mut Value, other: &Value, live: &Value) -> Result<(), String> {
+    let mut failed = None;
+    visit(new, other, live, &mut |at, new, other, live| {
+        if live.is_null() || new == live {
+            return;
+        } else if !(new.is_string() && other.is_string() && live.is_string()) {
+            return new.clone_from(live);
+        }
+        let text = match merge(&at.bytes(new), &at.bytes(other), &at.bytes(live)) {
+            Some(merged) if at.is_base64 => Some(STANDARD.encode(merged)),
+            merged => merged.and_then(|it| String::from_utf8(it).ok()),
+        };
+        match text {
+            Some(text) => *new = text.into(),
+            None => failed = Some(at.path.to_owned()),
+        }
+    });
+    failed.map_or(Ok(()), Err)
+}
+
+/// Visits each field in which `new` and `other` differ.
+fn visit(new: &mut Value, other: &Value, live: &Value, visitor: &mut Visitor<'_>) {
+    let is_secret = new["kind"] == "Secret";
+    for (path, value) in new.as_object_mut().into_iter().flatten() {
+        let is_base64 = is_secret && path == "data";
+        let at = Place { path, is_base64 };
+        visit_at(&at, value, &other[path], &live[path], visitor);
+    }
+}
+
+fn visit_at(
+    at: &Place<'_>,
     new: &mut Value,
     other: &Value,
     live: &Value,
-    is_base64: bool,
-) -> Result<(), String> {
-    if new == other || live.is_null() {
-        return Ok(());
-    }
-    match (new, other, live) {
-        (Value::Object(fields), ..) => {
+    visitor: &mut Visitor<'_>,
+) {
+    match new {
+        _ if new == other => {}
+        Value::Object(fields) => {
             for (key, value) in fields {
-                keep_in(
-                    &format!("{field}.{key}"),
-                    value,
-                    &other[key],
-                    &live[key],
-                    is_base64,
-                )?;
+                let path = &format!("{}.{key}", at.path);
+                let at = Place { path, ..*at };
+                visit_at(&at, value, &other[key], &live[key], visitor);
             }
         }
-        (Value::Array(items), _, Value::Array(live_items)) => {
-            for (index, item) in items.iter_mut().enumerate() {
+        Value::Array(all) => {
+            for (index, item) in all.iter_mut().enumerate() {
                 let live = match item.get("name") {
-                    Some(name) => live_items.iter().find(|it| it["name"] == *name),
-                    None => live_items.get(index),
+                    Some(name) => items(live).iter().find(|it| it["name"] == *name),
+                    None => live.get(index),
                 };
-                keep_in(
-                    field,
+                let path = &format!("{}[{index}]", at.path);
+                let at = Place { path, ..*at };
+                visit_at(
+                    &at,
                     item,
                     &other[index],
                     live.unwrap_or(&Value::Null),
-                    false,
-                )?;
+                    visitor,
+                );
             }
         }
-        (Value::String(new), Value::String(other), Value::String(live)) => {
-            let decode = |text: &String| match STANDARD.decode(text) {
-                Ok(bytes) if is_base64 => bytes,
-                _ => text.clone().into_bytes(),
-            };
-            let merged = merge(&decode(new), &decode(other), &decode(live)).ok_or(field)?;
-            *new = if is_base64 {
-                STANDARD.encode(merged)
-            } else {
-                String::from_utf8(merged).map_err(|_| field)?
-            };
-        }
-        (new, ..) => new.clone_from(live),
+        _ => visitor(at, new, other, live),
     }
-    Ok(())
 }
 
 /// The fixed words of `new`, with the random ones of `live`. `None` if the two cannot be told apart in `live`.

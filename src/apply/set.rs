@@ -27,6 +27,8 @@ pub struct Object {
     value: Value,
     /// What a second run of its chart has made of it, if that differs.
     pub(crate) other_run: Option<Box<Value>>,
+    /// If it has been pruned with random values: the Secret that remembers it, and what it was.
+    pub(crate) former: Option<Box<(Reference, Value)>>,
 }
 
 /// Names a set, and the ConfigMap with its inventory.
@@ -70,6 +72,7 @@ impl Object {
             reference,
             value,
             other_run: None,
+            former: None,
         })
     }
 

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::annotations::{Hook, is_only_created};
 use crate::api::{self, Resource, items, take, text};
 use crate::kinds::Stage;
+use crate::random::agreement::{self, Field};
 use crate::report::{Problem, Reference};
 use crate::set::{ADOPTED_ANNOTATION, Object, SET_ANNOTATION, Set};
 use crate::{random, write};
@@ -29,6 +30,8 @@ pub(crate) struct Target<'a> {
     pub(crate) is_only_created: bool,
     /// See [`Object::other_run`].
     other_run: Option<&'a Value>,
+    /// See [`Object::former`].
+    former: Option<&'a (Reference, Value)>,
 }
 
 impl<'a> Target<'a> {
@@ -64,6 +67,7 @@ impl<'a> Target<'a> {
         Self {
             is_only_created: is_only_created(&value),
             other_run: object.other_run.as_deref(),
+            former: object.former.as_deref(),
             set,
             origin: object.origin(),
             reference,
@@ -94,23 +98,43 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Takes the values that a chart draws at random from `live`. A checksum of such values is how a chart restarts its pods,
-    /// so it is new if `has_new_settings`.
+    /// Takes the values that a chart draws at random from `live`, or from what is remembered. A checksum of such values is
+    /// how a chart restarts its pods, so it is new if `has_new_settings`.
     pub(crate) fn keep_random(
         &mut self,
-        live: &Value,
+        live: Option<&Value>,
         has_new_settings: bool,
     ) -> Result<(), String> {
-        let Some(other) = self.other_run else {
+        let (Some(other), Some((holder, live))) = (self.other_run, self.kept(live)) else {
             return Ok(());
         };
-        let mut live = live.clone();
+        let (holder, mut live) = (holder.to_string(), live.clone());
         if has_new_settings && let Some(metadata) = live.pointer_mut("/spec/template/metadata") {
             take(metadata, "annotations");
         }
         random::keep(&mut self.value, other, &live).map_err(|field| {
-            format!("the chart draws a part of {field} at random, and the rest has changed; set that part in its values, or delete the object to draw it anew")
+            format!("the chart draws a part of {field} at random, and the rest has changed; set that part in its values, or delete {holder} to draw it anew")
         })
+    }
+
+    /// Whether its chart draws a part of it at random.
+    pub(crate) fn is_drawn(&self) -> bool {
+        self.other_run.is_some()
+    }
+
+    /// The fields that its chart draws at random.
+    pub(crate) fn random_fields<'v>(&'v self, live: Option<&'v Value>) -> Vec<Field<'v>> {
+        let Some(other) = self.other_run else {
+            return Vec::new();
+        };
+        let (holder, live) = self.kept(live).unwrap_or((&self.reference, &Value::Null));
+        agreement::fields([&self.reference, holder], &self.value, other, live)
+    }
+
+    /// The object whose random values count, after the name of what holds it.
+    fn kept<'v>(&'v self, live: Option<&'v Value>) -> Option<(&'v Reference, &'v Value)> {
+        let former = self.former.map(|(holder, value)| (holder, value));
+        live.map(|it| (&self.reference, it)).or(former)
     }
 
     /// Whether `live` has content that the set could not bring back.

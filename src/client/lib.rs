@@ -13,6 +13,8 @@ pub mod duration;
 pub mod evict;
 pub mod exec;
 pub mod gate;
+#[doc(hidden)]
+pub mod keys_file;
 pub mod knock;
 pub mod kubeconfig;
 pub mod manifests;

@@ -94,7 +94,7 @@ async fn stage_settings(machine: &mut Machine, step: &Step) -> anyhow::Result<()
     shell
         .put(
             "environment",
-            settings::render_environment(&step.environment).as_bytes(),
+            kagero_client::keys_file::render(&step.environment).as_bytes(),
         )
         .await
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, bail, ensure};
+use kagero_client::keys_file::{self, Dialect};
 
 use crate::network::{Family, Links};
 use crate::settings::{self, API_PORT, Environment, SECRET_PATH, Settings};
@@ -203,7 +204,7 @@ async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
             _ => Process::Stale,
         },
         settings,
-        environment: settings::parse_environment(&environment).context(ENVIRONMENT_PATH)?,
+        environment: keys_file::parse(&environment, Dialect::Systemd).context(ENVIRONMENT_PATH)?,
         secret: shell.read(SECRET_PATH).await?,
     })
 }

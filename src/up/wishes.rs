@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Args, Command};
+use kagero_client::keys_file::{self, Dialect};
 use kagero_client::text_file;
 use kagero_settings::Scope;
 
@@ -82,7 +83,7 @@ impl WishArgs {
         if let Some(path) = &self.environment {
             let variables = text_file::read(path)
                 .map_err(anyhow::Error::from)
-                .and_then(|text| settings::parse_environment(&text));
+                .and_then(|text| keys_file::parse(&text, Dialect::Typed));
             wishes.environment =
                 variables.with_context(|| format!("--environment {}", path.display()))?;
         }

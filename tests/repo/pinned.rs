@@ -82,6 +82,15 @@ fn each_pinned_package_has_an_exact_version() {
             .unwrap();
     let table = fs::read_to_string(TABLE).unwrap();
     for line in table.lines().filter(|line| !line.starts_with('#')) {
+        let mut line = line.to_owned();
+        if let Some((name, _)) = line.split_once(' ').filter(|_| line.contains("_IMAGE")) {
+            let listed = Command::new("tests/tools/pinned")
+                .args(["--list", name])
+                .output()
+                .unwrap();
+            assert!(listed.status.success(), "{listed:?}");
+            line = format!("{name} - {}", String::from_utf8_lossy(&listed.stdout));
+        }
         for word in line.split_whitespace().skip(2) {
             assert!(
                 word.starts_with("--") || exact.is_match(word),

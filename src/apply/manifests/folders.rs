@@ -1,32 +1,28 @@
 //! [`Folders`]: a checkout as applications, each with its objects or with the reason why they are not known.
 
 mod charts;
-mod foreign;
-mod slips;
+mod owners;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use kagero_resource::kinds::registry;
 use kagero_resource::schema::document::yaml;
 use kagero_resource::{ReportedVersion, ResourceName, Status};
 use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 
-use self::foreign::{is_foreign, speaks_of_objects};
 use super::checkout::{CHART, Checkout, Files, Inputs, is_within, join};
 use super::layout::{self, Layout};
-use super::record::Record;
-use super::rendering::{self, Rendering, Results};
+use super::record::{Folder, Record};
+use super::rendering::{Rendering, Results, words_of};
 use super::tree::{self, LEAVE_OUT, NO_OBJECT, PARSED_BYTES_MAX};
 use super::{NAMESPACE_DEFAULT, file, helm_chart};
 use crate::annotations::Hook;
-use crate::parts::heirs::Unread;
 use crate::parts::{Part, Parts};
+use crate::set::reference_of;
 use crate::{Api, Object, Reference, items, sealed, text};
 
 /// Other programs that apply a repository: the group and the kind with which they are told to.
@@ -35,9 +31,6 @@ const DEPLOYERS: [(&str, &str, &str); 3] = [
     ("argoproj.io", "Application", "Argo CD"),
     ("argoproj.io", "ApplicationSet", "Argo CD"),
 ];
-
-/// Shorter words would garble each message.
-const HIDDEN_BYTES_MIN: usize = 4;
 
 /// The annotation of a Secret that stands in for a sealed one. Kustomize may change its name, but keeps this.
 const STAND_IN: &str = "apply.kagero.dev/stand-in";
@@ -91,6 +84,8 @@ pub struct Folders {
     pub warnings: Vec<String>,
     /// The sealed Secrets that a preview cannot open, and so cannot compare.
     pub unopened: Vec<Reference>,
+    /// A hash of the files of each.
+    hashes: BTreeMap<String, String>,
 }
 
 type Content = Result<Vec<Object>, Obstacle>;
@@ -171,7 +166,7 @@ impl Folders {
             renderings: BTreeSet::new(),
             manifests: Vec::new(),
             hidden: BTreeSet::new(),
-            skipped: passed_over.into_iter().chain(unread.cloned()).collect(),
+            skipped: passed_over.iter().chain(unread).cloned().collect(),
         };
         let mut contents = BTreeMap::new();
         for (path, layout) in &layouts {
@@ -184,9 +179,9 @@ impl Folders {
                 content => contents.extend(content.map(|it| (path.clone(), it))),
             }
         }
-        let covering = reader.refuse_slips(&layouts, &mut contents);
-        let unread = |path: &str| unread_of(checkout, layouts.get(path));
-        reader.expand_charts(&mut contents, unread);
+        reader.fail_unread_owners(&layouts, &passed_over, &mut contents);
+        let files = |path: &str| layout::files(checkout, path, layouts.get(path));
+        reader.expand_charts(&mut contents, files);
         if contents
             .values()
             .all(|it| it.as_ref().is_ok_and(Vec::is_empty))
@@ -202,17 +197,19 @@ impl Folders {
         reader
             .skipped
             .splice(..0, hooks.map(|it| format!("the hook {it}")));
-        let (mut parts, mut obstacles) = (Vec::new(), BTreeMap::new());
+        let (mut parts, mut obstacles, mut hashes) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
         for (path, content) in contents {
             let before = context.before.folders.iter().find(|it| it.path == path);
-            let is_plain = matches!(layouts.get(&path), Some(Layout::Plain(_)));
+            let (files, layout) = (files(&path), layouts.get(&path));
+            let hash = layout::hash(&files);
+            let has_changed = before.is_none_or(|it| it.failed_with != hash);
+            hashes.insert(path.clone(), hash);
             parts.push(Part {
                 content: content.map_err(|obstacle| {
                     obstacles.insert(path.clone(), obstacle);
-                    unread(&path)
+                    sound_objects(&files, layout)
                 }),
-                was_sound: before.is_none_or(|it| it.problem.is_empty() || it.was_sound),
-                covers_subfolders: !is_plain || covering.contains(&path),
+                has_changed,
                 was_complete: before.is_some_and(|it| !it.time.is_empty()),
                 is_settled: false,
                 name: path,
@@ -232,7 +229,19 @@ impl Folders {
             skipped: reader.skipped,
             warnings,
             unopened,
+            hashes,
         })
+    }
+
+    /// Notes with which files `folder` has its problem, so that a later pass knows whether it has changed.
+    pub fn note_failure(&self, folder: &mut Folder) {
+        if self.set.is_pruning_due {
+            let hash = self
+                .hashes
+                .get(&folder.path)
+                .filter(|_| !folder.problem.is_empty());
+            folder.failed_with = hash.cloned().unwrap_or_default();
+        }
     }
 }
 
@@ -248,13 +257,28 @@ impl Reader<'_> {
         }
         let content = match layout {
             Layout::Plain(files) => {
-                let is_manifest = |file: &&str| speaks_of_objects(&self.checkout.tree.files[*file]);
-                let has_manifests = files.iter().any(is_manifest);
+                let mut unparsed = Vec::new();
                 let contents: Vec<_> = files
                     .iter()
-                    .map(|file| self.read_file(file, has_manifests))
+                    .map(|file| self.read_file(file, &mut unparsed))
                     .collect();
-                let contents: Result<Vec<_>, _> = contents.into_iter().collect();
+                // A folder that has no manifest, and had none, may be another tool's.
+                let mut former = self.context.before.folders.iter();
+                let is_application = self.manifests.len() > count
+                    || former.any(|it| it.path == path && it.objects > 0);
+                let (mut errors, paths) = (
+                    Vec::new(),
+                    if is_application {
+                        &mut self.manifests
+                    } else {
+                        &mut self.skipped
+                    },
+                );
+                for (file, error) in unparsed {
+                    paths.push(file);
+                    errors.push(Err(error));
+                }
+                let contents: Result<Vec<_>, _> = contents.into_iter().chain(errors).collect();
                 contents.map(|it| it.concat()).map_err(Obstacle::Broken)
             }
             Layout::Kustomization(inputs) => self
@@ -298,18 +322,35 @@ impl Reader<'_> {
         (self.manifests.len() > count).then(|| content.map(place))
     }
 
-    fn read_file(&mut self, path: &str, is_among_manifests: bool) -> Result<Vec<Object>, String> {
+    /// Adds to `unparsed` the path and the error of a file that is no YAML, and shows no sign of being a manifest.
+    fn read_file(
+        &mut self,
+        path: &str,
+        unparsed: &mut Vec<(String, String)>,
+    ) -> Result<Vec<Object>, String> {
+        // The settings of other tools may have an `apiVersion` or a `kind`, but no name of an object.
+        let is_object = |(_, it): &(usize, Value)| {
+            let is_built_in = registry::served()
+                .any(|kind| it["kind"] == kind.kind && it["apiVersion"] == *kind.api_version());
+            is_built_in
+                || !(it["metadata"].is_null() || it["apiVersion"].is_null() && it["kind"].is_null())
+        };
         let bytes = &self.checkout.tree.files[path];
         let values = match tree::values_of(path, bytes, &mut self.bytes_left) {
-            Ok(Some(values))
-                if values.is_empty() || !values.iter().all(|(_, it)| is_foreign(it)) =>
-            {
-                Ok(values)
-            }
-            Err(error) if is_among_manifests => Err(format!("{path}: {error}. {LEAVE_OUT}")),
-            _ => {
+            Ok(Some(values)) if values.is_empty() || values.iter().any(is_object) => Ok(values),
+            Ok(_) => {
                 self.skipped.push(path.to_owned());
                 return Ok(Vec::new());
+            }
+            Err(error) => {
+                let error = format!("{path}: {error}. {LEAVE_OUT}");
+                if yaml::decode(bytes)
+                    .is_ok_and(|it| !it.contains("apiVersion") && !it.contains("metadata"))
+                {
+                    unparsed.push((path.to_owned(), error));
+                    return Ok(Vec::new());
+                }
+                Err(error)
             }
         };
         self.manifests.push(path.to_owned());
@@ -325,22 +366,8 @@ impl Reader<'_> {
     }
 
     fn hide(&mut self, object: &Value) {
-        let is_opened = object["metadata"]["labels"][sealed::SEALED_WITH_LABEL].is_string();
-        for encoded in object["data"]
-            .as_object()
-            .filter(|_| is_opened)
-            .into_iter()
-            .flat_map(|it| it.values())
-            .map(text)
-        {
-            let plain = STANDARD.decode(encoded).unwrap_or_default();
-            let plain = String::from_utf8_lossy(&plain);
-            let words = plain.split([' ', '\n', '"', '\'']).chain([encoded]);
-            self.hidden.extend(
-                words
-                    .filter(|it| it.len() >= HIDDEN_BYTES_MIN)
-                    .map(str::to_owned),
-            );
+        if object["metadata"]["labels"][sealed::SEALED_WITH_LABEL].is_string() {
+            self.hidden.extend(words_of(object));
         }
     }
 
@@ -384,42 +411,32 @@ impl Reader<'_> {
         }
         Ok(files)
     }
-
-    fn render(&mut self, origin: &str, rendering: Rendering) -> Content {
-        let (tool, result) = (
-            rendering.tool.name(),
-            self.context.results.get_key_value(&rendering),
-        );
-        let Some((known, result)) = result else {
-            self.renderings.insert(Arc::new(rendering));
-            return Err(Obstacle::Unrendered);
-        };
-        self.renderings.insert(known.clone());
-        let origin = format!("{origin} ({tool})");
-        let outputs = result.as_ref().map_err(|error| {
-            let hide = |text: String, word: &String| text.replace(word, "…");
-            format!("{origin}: {}", self.hidden.iter().fold(error.clone(), hide))
-        })?;
-        Ok(rendering::objects_of(
-            &origin,
-            outputs,
-            &mut self.bytes_left,
-        )?)
-    }
 }
 
-fn unread_of(checkout: &Checkout, layout: Option<&Layout<'_>>) -> Unread {
-    let mut unread = Unread::default();
-    match layout {
-        Some(Layout::Plain(paths)) => paths
-            .iter()
-            .for_each(|it| unread.add(&checkout.tree.files[*it])),
-        Some(Layout::Kustomization(inputs) | Layout::Chart(inputs)) => {
-            inputs.files.values().for_each(|it| unread.add(it));
+/// The objects in those files of a folder that can be parsed. A tool may give them a namespace.
+fn sound_objects(files: &[(&str, &[u8])], layout: Option<&Layout<'_>>) -> Vec<Reference> {
+    let (mut objects, mut bytes_left) = (Vec::new(), PARSED_BYTES_MAX);
+    for (_, bytes) in files.iter().filter(|it| tree::has_manifest_name(it.0)) {
+        let text = yaml::decode(bytes).unwrap_or_default();
+        for (_, value) in file::parse(&text, &mut bytes_left)
+            .unwrap_or_default()
+            .objects
+        {
+            let Ok(mut object) = reference_of(&value) else {
+                continue;
+            };
+            if sealed::is_sealed(&value) {
+                "Secret".clone_into(&mut object.kind);
+            }
+            if !matches!(layout, Some(Layout::Plain(_))) {
+                object.namespace.clear();
+            } else if object.namespace.is_empty() {
+                NAMESPACE_DEFAULT.clone_into(&mut object.namespace);
+            }
+            objects.push(object);
         }
-        None => {}
     }
-    unread
+    objects
 }
 
 fn deployers(contents: &BTreeMap<String, Content>) -> Vec<String> {

@@ -82,17 +82,26 @@ pub(super) fn rendering<'a>(
             files.insert(path, values.into());
         }
     }
+    if config.is_some_and(|it| !it["set"].is_null()) {
+        return Err(format!("a {CONFIG} has no spec.set; move it into spec.valuesContent").into());
+    } else if !spec["set"].is_null() && !spec["set"].is_object() {
+        return Err("spec.set is no map; write `key: value` lines"
+            .to_owned()
+            .into());
+    }
     for (key, value) in spec["set"].as_object().into_iter().flatten() {
-        flags.push(match value.as_str() {
-            Some(text) if !["true", "false", "null"].contains(&&*text.to_lowercase()) => {
-                format!(
-                    "--set-string={key}={}",
-                    text.replace("\\,", ",").replace(',', "\\,")
-                )
-            }
-            Some(text) => format!("--set={key}={text}"),
-            None => format!("--set={key}={value}"),
-        });
+        flags.push(set_flag(key, value)?);
+    }
+    for field in [
+        "chart",
+        "chartContent",
+        "repo",
+        "targetNamespace",
+        "version",
+    ] {
+        if !spec[field].is_null() && !spec[field].is_string() {
+            return Err(format!("spec.{field} is no text; put it in quotes").into());
+        }
     }
     let mut source = text(&spec["chart"]);
     if let Some(content) = spec["chartContent"].as_str() {
@@ -106,11 +115,7 @@ pub(super) fn rendering<'a>(
         return Err("set spec.chart, or spec.chartContent".to_owned().into());
     } else {
         for (field, flag) in [("repo", "--repo"), ("version", "--version")] {
-            match &spec[field] {
-                Value::Null => {}
-                Value::String(text) => flags.push(format!("{flag}={text}")),
-                _ => return Err(format!("spec.{field} is no text; put it in quotes").into()),
-            }
+            flags.extend(spec[field].as_str().map(|text| format!("{flag}={text}")));
         }
         // With a repository, k3s also takes REPOSITORY/CHART.
         if spec["repo"].is_string() && !source.contains("://") {
@@ -129,6 +134,31 @@ pub(super) fn rendering<'a>(
         files,
         cluster,
     ))
+}
+
+/// As k3s, which takes only a text or a whole number. A truth value and null mean what their texts do.
+fn set_flag(key: &str, value: &Value) -> Result<String, String> {
+    match value {
+        Value::String(text) if ["true", "false", "null"].contains(&&*text.to_lowercase()) => {
+            Ok(format!("--set={key}={text}"))
+        }
+        Value::String(text) => {
+            let (mut flag, mut is_escaped) = (format!("--set-string={key}="), false);
+            for character in text.chars() {
+                flag.extend((character == ',' && !is_escaped).then_some('\\'));
+                flag.push(character);
+                is_escaped = character == '\\' && !is_escaped;
+            }
+            Ok(flag)
+        }
+        Value::Number(number) if !number.is_i64() => Err(format!(
+            "spec.set.{key} is a number with a point or too many digits, which would be rounded; put it in quotes, or move it into spec.valuesContent"
+        )),
+        Value::Array(_) | Value::Object(_) => Err(format!(
+            "spec.set.{key} is a list or a map, but `set` takes only single values; move it into spec.valuesContent"
+        )),
+        Value::Number(_) | Value::Bool(_) | Value::Null => Ok(format!("--set={key}={value}")),
+    }
 }
 
 /// The files of values, of which the last wins.
@@ -166,4 +196,54 @@ fn values_of<'a>(
         }
     }
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manifests::file;
+
+    fn first_flag(set: &str) -> Result<String, Obstacle> {
+        let text = format!(
+            "{{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {{name: a}}, spec: {{chart: a, set: {set}}}}}"
+        );
+        let (_, value) = file::parse(&text, &mut (1 << 20))
+            .unwrap()
+            .objects
+            .remove(0);
+        let chart = Object::new("", value).unwrap();
+        Ok(
+            rendering(&chart, |_, _| Ok(None), &Capabilities::default())?
+                .arguments
+                .remove(0),
+        )
+    }
+
+    #[test]
+    fn set_is_read_as_by_k3s_or_refused() {
+        for (set, flag) in [
+            ("{a: '1.10'}", "--set-string=a=1.10"),
+            ("{a: 9007199254740993}", "--set=a=9007199254740993"),
+            ("{a: -1}", "--set=a=-1"),
+            ("{a: yes}", "--set=a=true"),
+            ("{a: 'Null'}", "--set=a=Null"),
+            (r"{a: 'b,c\,d\\,e'}", r"--set-string=a=b\,c\,d\\\,e"),
+        ] {
+            assert_eq!(first_flag(set).as_deref(), Ok(flag));
+        }
+        for (set, remedy) in [
+            ("{a: 1.10}", "quotes"),
+            ("{a: 1.0}", "quotes"),
+            ("{a: 12e3}", "quotes"),
+            ("{a: 12345678901234567890}", "quotes"),
+            ("{a: 123456789012345678901234}", "quotes"),
+            ("{a: {value: y}}", "valuesContent"),
+            ("{a: [b, c]}", "valuesContent"),
+            ("[a=b]", "no map"),
+        ] {
+            let result = first_flag(set);
+            let is_refused = matches!(&result, Err(Obstacle::Broken(why)) if why.contains(remedy));
+            assert!(is_refused, "{set}: {result:?}");
+        }
+    }
 }

@@ -12,8 +12,10 @@ use kagero_resource::{ResourceName, Verb};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::MARKER_NAMESPACE;
-use super::rendering::{Images, Rendered, Rendering, Tool};
+use super::checkout::Files;
+use super::printed::Printed;
+use super::rendering::{Images, Rendered, Rendering, Tool, without, words_of};
+use super::{MARKER_NAMESPACE, lookup};
 use crate::api::{self, Api, items, text, uid};
 
 /// The name of the pod's container.
@@ -25,9 +27,11 @@ const JOB_TIME: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
 const NOT_FOUND: i32 = 127;
-/// Unpacks the input into the folder `$0`, and runs the arguments there.
+/// Ends Helm's message if the chart's templates have failed, and not its download.
+const TEMPLATES_FAILED: &str = "Use --debug flag to render out invalid YAML";
+/// Unpacks the input into the folder `$0`, and runs the arguments in its `files`.
 const SCRIPT: &str = r#"set -e; trap 'rm -rf "$0"' EXIT; export HOME="$0/home" TMPDIR="$0/tmp"
-mkdir -p "$HOME" "$TMPDIR" "$0/files"; cd "$0/files"; tar -xf -; "$@""#;
+mkdir -p "$HOME" "$TMPDIR" "$0/files"; cd "$0"; tar -xf -; cd files; "$@""#;
 
 /// Runs commands in pods.
 #[async_trait(?Send)]
@@ -119,15 +123,8 @@ impl Jobs<'_> {
         }
     }
 
-    fn image(&self, tool: Tool) -> &str {
-        match tool {
-            Tool::Kustomize => &self.images.kustomize,
-            Tool::Helm => &self.images.helm,
-        }
-    }
-
     async fn create(&self, tool: Tool) -> Result<Value, String> {
-        let creation = Verb::Create(job(tool, self.image(tool)));
+        let creation = Verb::Create(job(tool, self.images.of(tool)));
         let written = self
             .api
             .write(api::request(&jobs(), MARKER_NAMESPACE, "", creation))
@@ -142,7 +139,7 @@ impl Jobs<'_> {
         let remedy = format!(
             "check the setting manifests-{}-image, which is {}",
             tool.name(),
-            self.image(tool)
+            self.images.of(tool)
         );
         loop {
             let all = self
@@ -185,27 +182,62 @@ impl Jobs<'_> {
 
     /// Each run has a folder of its own, because one that was given up may go on.
     async fn run(&self, pod: &Value, rendering: &Rendering, number: usize) -> Rendered {
-        let mut outputs = vec![self.run_once(pod, rendering, &format!("{number}a")).await?];
+        let own = match rendering.tool {
+            Tool::Helm => lookup::own_objects(self.api, &rendering.folder).await,
+            Tool::Kustomize => Ok(Vec::new()),
+        };
+        let own = own.map_err(|it| format!("its objects cannot be read: {}", it.message))?;
+        let run = async |letter: char, objects: &[Value]| {
+            let id = format!("{number}{letter}");
+            let result = self.run_once(pod, rendering, objects, &id).await;
+            result.map_err(|error| {
+                let secrets = objects.iter().filter(|it| it["kind"] == "Secret");
+                without(&error, &secrets.flat_map(words_of).collect::<Vec<_>>())
+            })
+        };
+        let mut printed = Printed::default();
+        (printed.first, printed.seen) = run('a', &own).await?;
         if rendering.is_repeated {
-            outputs.push(self.run_once(pod, rendering, &format!("{number}b")).await?);
+            printed.second = Some(run('b', &own).await?.0).filter(|it| *it != printed.first);
         }
-        Ok(outputs.into())
+        if !printed.seen.is_empty() {
+            printed.blind = match run('c', &[]).await {
+                // The chart needs what it looks up, so it has not drawn that.
+                Err(error) if error.ends_with(TEMPLATES_FAILED) => None,
+                result => Some(result?.0).filter(|it| *it != printed.first),
+            };
+        }
+        Ok(Arc::new(printed))
     }
 
+    /// Returns the output, and those of `objects` that `lookup` has found.
     async fn run_once(
         &self,
         pod: &Value,
         rendering: &Rendering,
+        objects: &[Value],
         id: &str,
-    ) -> Result<String, String> {
+    ) -> Result<(String, Vec<Value>), String> {
         let (tool, folder) = (
             rendering.tool.name(),
             format!("/tmp/{}-{id}", text(&pod["metadata"]["name"])),
         );
-        let command = ["sh", "-c", SCRIPT, &folder, tool].map(str::to_owned);
-        let command = [&command[..], &rendering.arguments].concat();
+        let mut command = ["sh", "-c", SCRIPT, &folder].map(str::to_owned).to_vec();
+        let mut files: Files = (rendering.files.iter())
+            .map(|(path, bytes)| (format!("files/{path}"), bytes.clone()))
+            .collect();
+        if let Some(cluster) = &rendering.cluster {
+            files.extend(lookup::files(cluster, objects));
+            command.extend(lookup::COMMAND.map(str::to_owned));
+            // Helm 3 does not ask the server for these.
+            command.push(format!("--kube-version={}", cluster.version));
+            command.push(format!("--api-versions={}", cluster.api_versions.join(",")));
+        } else {
+            command.push(tool.to_owned());
+        }
+        command.extend_from_slice(&rendering.arguments);
         let input =
-            archive(rendering).map_err(|error| format!("its files cannot be packed: {error}"))?;
+            archive(&files).map_err(|error| format!("its files cannot be packed: {error}"))?;
         let mut output = Output::default();
         let code = timeout(
             RUN_TIME_MAX,
@@ -214,8 +246,8 @@ impl Jobs<'_> {
         .await;
         let code =
             code.map_err(|_| format!("it has not ended within {} s", RUN_TIME_MAX.as_secs()))??;
-        let complaint =
-            String::from_utf8_lossy(&output.stderr).replace(&format!("{folder}/files"), "");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let complaint = stderr.replace(&format!("{folder}/files"), "");
         let complaint = complaint
             .replace(&format!("{folder}: "), "")
             .replace(&folder, "/tmp");
@@ -225,10 +257,13 @@ impl Jobs<'_> {
             .map_or(&*complaint, |start| &complaint[start..]);
         let complaint = complaint.split_whitespace().collect::<Vec<_>>().join(" ");
         match code {
-            0 => String::from_utf8(output.stdout).map_err(|_| "its output is not UTF-8".to_owned()),
+            0 => match String::from_utf8(output.stdout) {
+                Ok(text) => Ok((text, lookup::seen(objects, &stderr))),
+                Err(_) => Err("its output is not UTF-8".to_owned()),
+            },
             NOT_FOUND => Err(format!(
-                "the image {} lacks `{tool}` or `tar`; check the setting manifests-{tool}-image",
-                self.image(rendering.tool)
+                "the image {} lacks `{tool}`, `cat` or `tar`; check the setting manifests-{tool}-image",
+                self.images.of(rendering.tool)
             )),
             _ if rendering.tool == Tool::Kustomize && rendering.is_repeated => Err(format!(
                 "{complaint}. For helmCharts, the image of manifests-kustomize-image must also have helm"
@@ -275,20 +310,15 @@ fn job(tool: Tool, image: &str) -> Value {
     })
 }
 
-fn archive(rendering: &Rendering) -> std::io::Result<Vec<u8>> {
+fn archive(files: &Files) -> std::io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
-    let files = rendering
-        .files
-        .iter()
-        .map(|(path, bytes)| (&**path, &bytes[..]));
-    // Some `tar`s refuse an archive without a file.
-    for (path, bytes) in files.chain(rendering.files.is_empty().then_some((".empty", &[][..]))) {
+    for (path, bytes) in files {
         let mut header = tar::Header::new_gnu();
         header.set_size(bytes.len() as u64);
         header.set_mode(0o644);
         header.set_uid(0);
         header.set_gid(0);
-        archive.append_data(&mut header, path, bytes)?;
+        archive.append_data(&mut header, path, &**bytes)?;
     }
     archive.into_inner()
 }

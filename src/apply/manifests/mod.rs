@@ -2,6 +2,7 @@
 //! folder is a list of [`Manifest`]s.
 //!
 //! A tree is applied as one set, or as [`folders`]. Those may need a [`rendering`] by a tool in one of the [`jobs`].
+//! What it has [`printed`] is stored in the [`memory`].
 
 pub mod checkout;
 pub mod file;
@@ -9,9 +10,13 @@ pub mod folders;
 mod helm_chart;
 pub mod jobs;
 mod layout;
+mod lookup;
+pub mod memory;
+pub mod printed;
 pub mod record;
 pub mod rendering;
 pub mod source;
+mod traefik_config;
 pub mod tree;
 
 use kagero_resource::ResourceName;

@@ -1,21 +1,24 @@
-//! [`Rendering`]: one call of Kustomize or Helm, and the objects in its output.
+//! [`Rendering`]: one call of Kustomize or Helm.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kagero_trust::short_digest;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::checkout::Files;
 use super::folders::Capabilities;
-use super::{file, tree};
-use crate::target::encode_string_data;
-use crate::{Object, text};
+use super::memory::Memory;
+use super::printed::Printed;
+use crate::text;
 
-/// The default of `manifests-kustomize-image`.
-pub const KUSTOMIZE_IMAGE: &str = "registry.k8s.io/kustomize/kustomize:v5.8.0";
-/// The default of `manifests-helm-image`.
-pub const HELM_IMAGE: &str = "alpine/helm:3.19.0";
+/// The default of `manifests-kustomize-image`. The tests install the version of this tag.
+pub const KUSTOMIZE_IMAGE: &str = "registry.k8s.io/kustomize/kustomize:v5.8.1";
+/// The default of `manifests-helm-image`. The tests install the version of this tag.
+pub const HELM_IMAGE: &str = "alpine/helm:4.2.0";
 
 /// The images of the tools. Each also has `sh` and `tar`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +34,15 @@ impl Default for Images {
         Self {
             kustomize: KUSTOMIZE_IMAGE.to_owned(),
             helm: HELM_IMAGE.to_owned(),
+        }
+    }
+}
+
+impl Images {
+    pub(super) fn of(&self, tool: Tool) -> &str {
+        match tool {
+            Tool::Kustomize => &self.kustomize,
+            Tool::Helm => &self.helm,
         }
     }
 }
@@ -54,7 +66,7 @@ impl Tool {
     }
 }
 
-/// All that a tool's output depends on, except for what it downloads. It may hold secrets.
+/// All that a tool's output depends on, except for what it downloads or looks up. It may hold secrets.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rendering {
     /// The program.
@@ -65,12 +77,59 @@ pub struct Rendering {
     pub files: Files,
     /// Whether it runs twice, which shows the values that a chart draws at random.
     pub is_repeated: bool,
+    /// The application that it is for.
+    pub(super) folder: String,
+    /// A chart's namespace and name.
+    pub(super) release: String,
+    /// What Helm is told of the cluster.
+    pub(super) cluster: Option<Cluster>,
 }
 
-/// The output of each run, or why there is none.
-pub type Rendered = Result<Arc<[String]>, String>;
-/// The renderings that have ended.
-pub type Results = BTreeMap<Arc<Rendering>, Rendered>;
+/// What a chart may ask about the cluster.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Cluster {
+    /// As in `v1.34.0+kagero.0.1.0`.
+    pub(super) version: String,
+    /// See [`Capabilities::api_versions`].
+    pub(super) api_versions: Vec<String>,
+}
+
+/// The output, or why there is none.
+pub type Rendered = Result<Arc<Printed>, String>;
+
+/// The output that is known.
+#[derive(Clone, Default)]
+pub struct Results {
+    /// Of the renderings that this process has run.
+    pub ended: BTreeMap<Arc<Rendering>, Rendered>,
+    /// What the cluster stores. It comes first.
+    pub memory: Arc<Memory>,
+}
+
+impl Results {
+    /// `None` if the tool has yet to run.
+    pub fn get(&self, rendering: &Rendering) -> Option<Rendered> {
+        if let Some(stored) = self.memory.output(rendering) {
+            return Some(Ok(stored.clone()));
+        }
+        let or_former = |new: Arc<Printed>| {
+            let former = self.memory.output_like(rendering, &new);
+            former.cloned().unwrap_or(new)
+        };
+        Some(self.ended.get(rendering)?.clone().map(or_former))
+    }
+}
+
+impl Cluster {
+    /// Each `apiVersion` with each of its kinds. Only a kind begins with a capital letter.
+    pub(super) fn kinds(&self) -> impl Iterator<Item = (&str, &str)> {
+        let pairs = self
+            .api_versions
+            .iter()
+            .filter_map(|it| it.rsplit_once('/'));
+        pairs.filter(|(_, kind)| kind.starts_with(char::is_uppercase))
+    }
+}
 
 impl Rendering {
     pub(super) fn kustomize(folder: &str, files: Files, has_charts: bool) -> Self {
@@ -84,6 +143,9 @@ impl Rendering {
             arguments,
             files,
             is_repeated: has_charts,
+            folder: String::new(),
+            release: String::new(),
+            cluster: None,
         }
     }
 
@@ -94,61 +156,66 @@ impl Rendering {
         files: Files,
         cluster: &Capabilities,
     ) -> Self {
-        let version = cluster.version.git_version(env!("CARGO_PKG_VERSION"));
-        flags.extend([
-            format!("--namespace={namespace}"),
-            format!("--kube-version={version}"),
-            format!("--api-versions={}", cluster.api_versions.join(",")),
-        ]);
-        let fixed = [
-            "template",
-            "--include-crds",
-            "--skip-tests",
-            "--dependency-update",
-        ];
-        let last = ["--", release, chart].map(str::to_owned);
+        let fixed = ["--include-crds", "--skip-tests", "--dependency-update"];
+        flags.extend(fixed.map(str::to_owned));
+        flags.push(format!("--namespace={namespace}"));
+        flags.extend(["--", release, chart].map(str::to_owned));
         Self {
             tool: Tool::Helm,
-            arguments: fixed
-                .map(str::to_owned)
-                .into_iter()
-                .chain(flags)
-                .chain(last)
-                .collect(),
+            arguments: flags,
             files,
             is_repeated: true,
+            folder: String::new(),
+            release: format!("{namespace}/{release}"),
+            cluster: Some(Cluster {
+                version: cluster.version.git_version(env!("CARGO_PKG_VERSION")),
+                api_versions: cluster.api_versions.clone(),
+            }),
         }
+    }
+
+    /// A hash of what the repository says.
+    pub(super) fn source_hash(&self) -> String {
+        let files = self.files.iter();
+        let files: Vec<_> = files.map(|(path, it)| (path, short_digest(it))).collect();
+        hash_of(&json!([
+            self.folder,
+            self.tool.name(),
+            self.arguments,
+            files
+        ]))
+    }
+
+    /// A hash of all inputs.
+    pub(super) fn hash(&self, images: &Images) -> String {
+        hash_of(&json!([
+            self.source_hash(),
+            self.cluster,
+            images.of(self.tool)
+        ]))
     }
 }
 
-/// The objects of the first output, with those of the second that differ.
-pub(super) fn objects_of(
-    origin: &str,
-    outputs: &[String],
-    bytes_left: &mut usize,
-) -> Result<Vec<Object>, String> {
-    let parse = |output: &str, bytes_left: &mut usize| {
-        let file = file::parse(output, bytes_left).map_err(|error| format!("{origin}: {error}"))?;
-        let mut values: Vec<_> = file.objects.into_iter().map(|(_, value)| value).collect();
-        let secrets = values.iter_mut().filter(|it| it["kind"] == "Secret");
-        secrets.for_each(encode_string_data);
-        Ok::<_, String>(values)
-    };
-    let repeated = outputs.get(1).filter(|second| **second != outputs[0]);
-    let second = repeated
-        .map(|it| parse(it, &mut bytes_left.clone()))
-        .transpose()?;
-    let mut objects = Vec::new();
-    for value in parse(&outputs[0], bytes_left)? {
-        let name = |it: &Value| {
-            let metadata = &it["metadata"];
-            [&it["kind"], &metadata["namespace"], &metadata["name"]].map(|it| text(it).to_owned())
-        };
-        let other = second.iter().flatten().find(|it| name(it) == name(&value));
-        let other_run = other.filter(|it| **it != value).cloned().map(Box::new);
-        let mut object = tree::object_of(origin.to_owned(), value, None)?;
-        object.other_run = other_run;
-        objects.push(object);
+fn hash_of(value: &Value) -> String {
+    format!("{:016x}", short_digest(value.to_string().as_bytes()))
+}
+
+/// The words of a Secret's values, which a tool may quote. Shorter ones would garble each message.
+pub(super) fn words_of(secret: &Value) -> Vec<String> {
+    const BYTES_MIN: usize = 4;
+    let mut words = Vec::new();
+    for encoded in secret["data"].as_object().into_iter().flatten() {
+        let encoded = text(encoded.1);
+        let plain = STANDARD.decode(encoded).unwrap_or_default();
+        let plain = String::from_utf8_lossy(&plain);
+        let all = plain.split([' ', '\n', '"', '\'']).chain([encoded]);
+        words.extend(all.filter(|it| it.len() >= BYTES_MIN).map(str::to_owned));
     }
-    Ok(objects)
+    words
+}
+
+/// A tool's `message` without these words.
+pub(super) fn without<'a>(message: &str, words: impl IntoIterator<Item = &'a String>) -> String {
+    let hide = |text: String, word: &String| text.replace(word, "…");
+    words.into_iter().fold(message.to_owned(), hide)
 }

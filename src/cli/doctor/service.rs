@@ -12,6 +12,7 @@ use std::process::Command;
 use anyhow::Context;
 use clap::Args;
 use clap::parser::ValueSource;
+use kagero_client::keys_file;
 
 use super::files::{self, SYSTEMD_ROOTS, assignment};
 use crate::cli::run::Run;
@@ -83,32 +84,16 @@ fn values<'a>(unit: &'a str, key: &str) -> Vec<&'a str> {
 }
 
 fn variables_of(unit: &str) -> anyhow::Result<BTreeMap<String, String>> {
-    let mut variables = BTreeMap::new();
-    let mut lines: Vec<_> = values(unit, "Environment")
-        .into_iter()
-        .flat_map(words)
-        .collect();
+    let assignments = values(unit, "Environment").into_iter().flat_map(words);
+    let pair = |word: String| assignment(&word).map(|(name, it)| (name.to_owned(), it.to_owned()));
+    let mut variables: BTreeMap<_, _> = assignments.filter_map(pair).collect();
     for file in values(unit, "EnvironmentFile") {
         let text = files::read(file.trim_start_matches('-'))?;
         anyhow::ensure!(
             text.is_some() || file.starts_with('-'),
             "the unit needs {file}, which is missing"
         );
-        lines.extend(
-            text.unwrap_or_default()
-                .replace("\\\n", "")
-                .lines()
-                .map(str::to_owned),
-        );
-    }
-    for (name, value) in lines.iter().filter_map(|line| assignment(line)) {
-        let is_quoted = value.starts_with(['"', '\'']);
-        let value = if is_quoted {
-            words(value).concat()
-        } else {
-            value.to_owned()
-        };
-        variables.insert(name.to_owned(), value);
+        variables.extend(keys_file::of_service(&text.unwrap_or_default()));
     }
     let mut command = values(unit, "ExecStart")
         .join(" ")

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use anyhow::Context;
+use kagero_client::keys_file;
 use kagero_client::output::print_stderr;
 use kagero_env::runtime::RuntimeOptions;
 
@@ -20,13 +21,12 @@ use crate::cli::settings;
 pub(in crate::cli) const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
 /// The environment file, which the systemd unit also reads.
 const ENVIRONMENT_FILE: &str = "/etc/kagero/environment";
-/// The settings that determine a node's directories. Each pair is (prefix of a line in the environment file, equivalent
-/// flag).
+/// The settings that determine a node's directories. Each pair is a variable and its flag.
 const DIRECTORY_SETTINGS: [(&str, &str); 4] = [
-    ("KAGERO_NAME=", "--name"),
-    ("KAGERO_RUN_DIR=", "--run-dir"),
-    ("KAGERO_DATA_DIR=", "--data-dir"),
-    ("KAGERO_IMAGE_DIR=", "--image-dir"),
+    ("KAGERO_NAME", "--name"),
+    ("KAGERO_RUN_DIR", "--run-dir"),
+    ("KAGERO_DATA_DIR", "--data-dir"),
+    ("KAGERO_IMAGE_DIR", "--image-dir"),
 ];
 /// The node's folders whose entries all have generated names (see [`is_generated_name`]).
 const FOLDERS_WITH_GENERATED_NAMES: [&str; 4] = ["configurations", "layers", "pods", "users"];
@@ -77,12 +77,9 @@ pub(in crate::cli) fn configured_node() -> anyhow::Result<Option<RuntimeOptions>
 fn resolve_runtime_options(config: &Path, environment: &str) -> anyhow::Result<RuntimeOptions> {
     let mut arguments: Vec<OsString> = ["kagero", "run", "--config"].map(Into::into).into();
     arguments.push(config.into());
-    for line in environment.lines() {
-        let match_setting = |(prefix, flag)| Some((flag, line.trim().strip_prefix(prefix)?));
-        if let Some((flag, value)) = DIRECTORY_SETTINGS.into_iter().find_map(match_setting) {
-            let value = value.trim_matches(['"', '\'']);
-            arguments.push(format!("{flag}={value}").into());
-        }
+    let variables = keys_file::of_service(environment);
+    for (name, flag) in DIRECTORY_SETTINGS {
+        arguments.extend(variables.get(name).map(|it| format!("{flag}={it}").into()));
     }
     runtime_options_of(arguments)
 }

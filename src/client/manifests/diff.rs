@@ -9,8 +9,9 @@ use clap::Args;
 use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::folders::{Context, Folders, Obstacle, capabilities};
 use kagero_apply::manifests::jobs::{self, Jobs, Shell};
+use kagero_apply::manifests::memory::Memory;
 use kagero_apply::manifests::record::{Mode, PATH, Record};
-use kagero_apply::{Action, Change, Reference, text};
+use kagero_apply::{Action, Change, Problem, Reference, text};
 use serde_json::Value;
 
 use super::files::check_out_folder;
@@ -25,7 +26,7 @@ pub const EXAMPLES: &str = "Examples:
   kagero diff clusters/home                 before a push, with the folder that the cluster follows
   kagero diff . --secret ~/kagero.secret    also compares sealed Secrets
 
-No object of the folder is written. Kustomize and Helm run in Jobs of the cluster, as they do for a commit.
+No object of the folder is written. For a changed folder, Kustomize and Helm run in Jobs of the cluster, as they do for a commit.
 Exits with 1 if anything would fail.";
 
 /// Arguments of `kagero diff`.
@@ -50,6 +51,8 @@ struct Section {
     changes: Vec<Change>,
     /// The sealed Secrets that the cluster has, and that may or may not change.
     uncompared: Vec<Reference>,
+    /// What would be pruned later.
+    held: Vec<Problem>,
     notes: Vec<String>,
     failures: Vec<String>,
 }
@@ -111,6 +114,7 @@ async fn whole(
         Ok(report) => Section {
             notes: report.warnings.iter().map(ToString::to_string).collect(),
             changes: report.changes,
+            held: report.held,
             ..Section::default()
         },
         Err(error) => Section {
@@ -134,27 +138,30 @@ async fn by_folder(
         shell: client,
         images: &images,
     };
+    let mut is_memory_read = false;
     let mut folders = loop {
         let mut folders = Folders::read(checkout, &context).map_err(anyhow::Error::msg)?;
         folders
             .renderings
-            .retain(|it| !context.results.contains_key(it));
+            .retain(|it| context.results.get(it).is_none());
         if folders.renderings.is_empty() {
             break folders;
+        } else if !is_memory_read {
+            let memory = Memory::load(client, &images).await;
+            let memory = memory.map_err(|status| anyhow!(status.message));
+            context.results.memory = memory.context("reading the tools' stored output")?.into();
+            is_memory_read = true;
+            continue;
         }
         print_stderr(format_args!(
             "rendering {} in the cluster",
             folders.renderings.len()
         ));
-        let take = |rendering, result| drop(context.results.insert(rendering, result));
+        let take = |rendering, result| drop(context.results.ended.insert(rendering, result));
         jobs.render(folders.renderings, take).await;
     };
     let mut sections = std::collections::BTreeMap::<_, Section>::new();
     for (path, outcome) in folders.set.apply(client).await? {
-        let withheld = outcome
-            .withheld
-            .iter()
-            .map(|it| format!("not pruned yet: {it}"));
         let (uncompared, changes): (Vec<_>, _) =
             (outcome.report.changes.into_iter()).partition(|it| {
                 it.action == Action::Unchanged && folders.unopened.contains(&it.object)
@@ -162,7 +169,8 @@ async fn by_folder(
         let section = Section {
             changes,
             uncompared: uncompared.into_iter().map(|it| it.object).collect(),
-            notes: withheld.collect(),
+            held: outcome.report.held,
+            notes: Vec::new(),
             failures: outcome.problems.iter().map(ToString::to_string).collect(),
         };
         sections.insert(path, section);
@@ -203,6 +211,12 @@ fn describe(sections: &[(String, Section)], notes: &[String]) -> String {
         }
         let uncompared = section.uncompared.iter();
         lines.extend(uncompared.map(|it| format!("  sealed  {it}: it may change")));
+        lines.extend(
+            section
+                .held
+                .iter()
+                .map(|it| format!("  not pruned yet: {it}")),
+        );
         lines.extend(section.notes.iter().map(|it| format!("  {it}")));
         lines.extend(section.failures.iter().map(|it| format!("  FAILS   {it}")));
         if lines.len() > start {

@@ -20,7 +20,7 @@ use kagero_apply::manifests::jobs::Jobs;
 use kagero_apply::manifests::record::{Mode, Record, path_hash, path_hashes, version_name};
 use kagero_apply::manifests::rendering::Images;
 pub use kagero_apply::manifests::source::{FetchError, Source};
-use kagero_apply::manifests::tree::Tree;
+use kagero_apply::manifests::tree::{Tree, held_objects};
 use kagero_apply::manifests::{MARKER_NAMESPACE, NAMESPACE_DEFAULT};
 use kagero_apply::{Action, InProcess};
 use kagero_backoff::Backoff;
@@ -153,7 +153,10 @@ impl Follower {
                     applied = None;
                     Ok((before.clone(), false))
                 }
-                Ok(_) if is_retry && before.is_complete() => Ok((before.clone(), false)),
+                // What is withheld may have become free.
+                Ok(_) if is_retry && before.is_complete() && before.withheld.is_empty() => {
+                    Ok((before.clone(), false))
+                }
                 Ok(checkout) => {
                     let result = match mode {
                         Mode::Whole => self
@@ -165,6 +168,7 @@ impl Follower {
                                 follower: self,
                                 deps: &deps,
                                 renderer,
+                                images: &choices.images,
                                 before: &before,
                                 is_retry,
                             };
@@ -194,7 +198,7 @@ impl Follower {
             (record.source, record.mode) = (source.name(), mode);
             record.images = Some(choices.images.clone()).filter(|it| *it != Images::default());
             if mode == Mode::Whole {
-                (record.folders, record.withheld) = Default::default();
+                record.folders.clear();
             }
             record.warnings.retain(|it| it != MODE_IS_UNSET);
             if mode == Mode::Whole && choices.mode.is_none() {
@@ -267,9 +271,7 @@ impl Follower {
             .iter()
             .find(|path| former.contains(&*path_hash(path)))
         {
-            return Err(refused(format!(
-                "{path} held objects, but would be skipped. Repair it, or delete it to prune its objects"
-            )));
+            return Err(refused(held_objects(path)));
         }
         let report = kagero_apply::apply(&self.api(), &contents.set)
             .await
@@ -302,6 +304,7 @@ impl Follower {
             objects: contents.set.objects().len(),
             skipped: listed(&skipped),
             kept: listed(&kept),
+            withheld: listed(&report.held),
             problem: String::new(),
             do_only_folders_fail: false,
             path_hashes: path_hashes(&contents.manifests),

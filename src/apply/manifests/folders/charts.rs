@@ -1,18 +1,46 @@
-//! Puts the objects of k3s' `HelmChart`s in their place.
+//! Puts the objects that the tools have printed in their place, also those of k3s' `HelmChart`s.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::{Content, Obstacle, Reader};
 use crate::Object;
-use crate::manifests::helm_chart;
-use crate::parts::heirs::Unread;
+use crate::manifests::checkout::words;
+use crate::manifests::rendering::{Rendering, without};
+use crate::manifests::traefik_config;
+use crate::manifests::{NAMESPACE_DEFAULT, helm_chart};
 
 impl Reader<'_> {
+    /// The objects of a folder that is a chart or a Kustomization.
+    pub(super) fn render(&mut self, path: &str, rendering: Rendering) -> Content {
+        self.objects_from([path, path, NAMESPACE_DEFAULT], rendering)
+    }
+
+    fn objects_from(
+        &mut self,
+        [folder, origin, namespace]: [&str; 3],
+        mut rendering: Rendering,
+    ) -> Content {
+        folder.clone_into(&mut rendering.folder);
+        let origin = format!("{origin} ({})", rendering.tool.name());
+        let results = &self.context.results;
+        let result = results.get(&rendering);
+        self.renderings.insert(Arc::new(rendering));
+        let printed = result.ok_or(Obstacle::Unrendered)?;
+        let printed = printed.map_err(|it| format!("{origin}: {}", without(&it, &self.hidden)))?;
+        let mut objects = printed.objects(&origin, &mut self.bytes_left)?;
+        for object in &mut objects {
+            object.place(namespace);
+            results.memory.recall(object);
+        }
+        Ok(objects)
+    }
+
     /// Replaces each HelmChart by its objects, unless the cluster has a controller for it.
-    pub(super) fn expand_charts(
+    pub(super) fn expand_charts<'f>(
         &mut self,
         contents: &mut BTreeMap<String, Content>,
-        unread: impl Fn(&str) -> Unread,
+        files: impl Fn(&str) -> Vec<(&'f str, &'f [u8])>,
     ) {
         let served = format!("{}/v1/{}", helm_chart::GROUP, helm_chart::CHART);
         let all = || contents.values().flatten().flatten();
@@ -25,7 +53,7 @@ impl Reader<'_> {
         }
         let unknown: Vec<_> = contents
             .iter()
-            .filter_map(|(path, it)| Some((path, it.as_ref().err()?, unread(path))))
+            .filter_map(|(path, it)| Some((path, it.as_ref().err()?, files(path))))
             .collect();
         let mut expanded = Vec::new();
         for (path, objects) in contents
@@ -48,7 +76,7 @@ impl Reader<'_> {
                     });
                     match unknown
                         .iter()
-                        .find(|(.., it)| found.is_none() && it.names(kind, name))
+                        .find(|(.., it)| found.is_none() && may_hold(it, kind, name))
                     {
                         Some((_, Obstacle::Unrendered, _)) => Err(Obstacle::Unrendered),
                         Some((path, ..)) => Err(format!(
@@ -58,7 +86,7 @@ impl Reader<'_> {
                         None => Ok(found),
                     }
                 };
-                results.push(self.render_chart(chart, find));
+                results.push(self.render_chart(path, chart, find));
             }
             for config in objects
                 .iter()
@@ -71,6 +99,7 @@ impl Reader<'_> {
                 {
                     self.skipped
                         .push(format!("{config}, which has no HelmChart here"));
+                    results.extend(traefik_config::access_rule(config).map(|it| Ok(vec![it])));
                 }
             }
             expanded.push((
@@ -93,6 +122,7 @@ impl Reader<'_> {
 
     fn render_chart<'a>(
         &mut self,
+        folder: &str,
         chart: &Object,
         find: impl Fn(&str, &str) -> Result<Option<&'a Object>, Obstacle>,
     ) -> Content {
@@ -102,10 +132,14 @@ impl Reader<'_> {
             Obstacle::Broken(why) => Obstacle::Broken(format!("{origin}: {why}")),
             Obstacle::Unrendered => obstacle,
         })?;
-        let mut objects = self.render(&origin, rendering)?;
-        for object in &mut objects {
-            object.place(helm_chart::namespace(chart));
-        }
-        Ok(objects)
+        self.objects_from([folder, &origin, helm_chart::namespace(chart)], rendering)
     }
+}
+
+/// Without its values a chart would undo its settings, so any doubt counts.
+fn may_hold(files: &[(&str, &[u8])], kind: &str, name: &str) -> bool {
+    files.iter().any(|(_, bytes)| {
+        let text = String::from_utf8_lossy(bytes);
+        text.contains(kind) && words(&text).any(|it| it == name)
+    })
 }

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use kagero_apply::Action;
 use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::folders::{Context, Folders, Obstacle, capabilities};
+use kagero_apply::manifests::memory::Memory;
 use kagero_apply::manifests::record::{Folder, Record, path_hashes, version_name};
-use kagero_apply::parts::{Outcome, Part};
+use kagero_apply::manifests::rendering::{Images, Results};
+use kagero_apply::parts::Outcome;
 use kagero_resource::limits::without_middle;
 use kagero_resource::request::{MANIFESTS_USER, time};
 
@@ -22,6 +24,7 @@ pub(super) struct Pass<'a> {
     pub follower: &'a Follower,
     pub deps: &'a Dependencies,
     pub renderer: &'a Renderer,
+    pub images: &'a Images,
     pub before: &'a Record,
     /// Whether `before` is about the same files, and so recent that only its failures are tried again.
     pub is_retry: bool,
@@ -31,6 +34,8 @@ impl Pass<'_> {
     /// Returns the record, and whether its failures only wait for something. The error concerns all folders.
     pub(super) async fn run(&self, checkout: Arc<Checkout>) -> Result<(Record, bool), String> {
         let (api, commit) = (self.follower.api(), checkout.tree.commit.clone());
+        let memory = Memory::load(&api, self.images).await;
+        let memory = Arc::new(memory.map_err(|status| status.message)?);
         let context = Context {
             secret: self.deps.network.secret(),
             is_preview: false,
@@ -38,14 +43,29 @@ impl Pass<'_> {
             capabilities: capabilities(&api, &checkout)
                 .await
                 .map_err(|status| status.message)?,
-            results: self.renderer.results(),
+            results: Results {
+                ended: self.renderer.results(),
+                memory: memory.clone(),
+            },
         };
         let workers = self.follower.workers.for_flow(MANIFESTS_USER);
-        let read = workers
-            .compute(move || Folders::read(&checkout, &context))
-            .await;
-        let mut folders = read.map_err(|panic| panic.to_string())??;
-        self.renderer.want(std::mem::take(&mut folders.renderings));
+        let read = move || {
+            let mut folders = Folders::read(&checkout, &context)?;
+            let additions = (context.results.memory).additions(&mut folders, &context.results);
+            Ok::<_, String>((folders, additions))
+        };
+        let read = workers.compute(read).await;
+        let (mut folders, additions) = read.map_err(|panic| panic.to_string())??;
+        let renderings = folders.renderings.iter();
+        let unstored = renderings.filter(|it| memory.output(it).is_none());
+        self.renderer.want(unstored.cloned().collect());
+        let stored = memory.store(&api, &folders, additions).await;
+        stored.map_err(|status| {
+            format!(
+                "the output of Kustomize and Helm cannot be stored as Secrets in kube-system: {}",
+                status.message
+            )
+        })?;
         for part in &mut folders.set.parts {
             let before = self.folder_before(&part.name);
             part.is_settled = self.is_retry
@@ -55,6 +75,9 @@ impl Pass<'_> {
         }
         let outcomes = folders.set.apply(&api).await;
         let outcomes = outcomes.map_err(|error| listed(error.problems()).join("; "))?;
+        if let Err(status) = memory.collect(&api, &folders, &outcomes).await {
+            tracing::warn!(%status, "--manifests: stored output that is not needed stays until the next pass");
+        }
         let is_refused = outcomes
             .values()
             .flat_map(|it| &it.problems)
@@ -91,7 +114,7 @@ impl Pass<'_> {
             .filter(|it| it.action == Action::Kept)
             .map(|it| &it.object)
             .collect();
-        let withheld: Vec<_> = outcomes.values().flat_map(|it| &it.withheld).collect();
+        let withheld: Vec<_> = outcomes.values().flat_map(|it| &it.report.held).collect();
         let mut record = Record {
             folders: self.statuses(&commit, &now, folders, outcomes),
             skipped: listed(&folders.skipped),
@@ -102,6 +125,7 @@ impl Pass<'_> {
         };
         if !folders.set.is_pruning_due {
             record.kept.clone_from(&self.before.kept);
+            record.withheld.clone_from(&self.before.withheld);
         }
         // The API warns only when an object is written.
         let warnings = outcomes
@@ -154,9 +178,6 @@ impl Pass<'_> {
         let status = |(path, objects): (&String, Option<&Vec<_>>)| {
             let (mut folder, outcome) = (self.folder_before(path), outcomes.get(path));
             let obstacle = folders.obstacles.get(path);
-            let is_sound = |it: &Part| it.name == *path && it.was_sound;
-            folder.was_sound =
-                !folders.set.is_pruning_due && folders.set.parts.iter().any(is_sound);
             folder.rendering = obstacle == Some(&Obstacle::Unrendered);
             let problem = match obstacle {
                 Some(Obstacle::Unrendered) => return folder,
@@ -164,6 +185,7 @@ impl Pass<'_> {
                 None => outcome.map(describe).unwrap_or_default(),
             };
             folder.problem = without_middle(problem, bytes_max);
+            folders.note_failure(&mut folder);
             if folder.problem.is_empty() {
                 let mut changes = outcome.iter().flat_map(|it| &it.report.changes);
                 if folder.time.is_empty() || changes.any(|it| is_write(it.action)) {

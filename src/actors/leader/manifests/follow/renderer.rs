@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use kagero_api::ports::open_stream_message;
 use kagero_apply::manifests::jobs::{CONTAINER, Jobs, Output, Shell};
-use kagero_apply::manifests::rendering::{Rendered, Rendering, Results};
+use kagero_apply::manifests::rendering::{Rendered, Rendering};
 use kagero_backoff::Backoff;
 use kagero_env::exec::{Exec, ExecOutput};
 use kagero_protocol::errors::stopping;
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 const RETRY: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(3_600));
 const INPUT_PIECE_BYTES: usize = 16 << 10;
 
-/// The tools' output is only in this leader's memory.
+/// Holds the tools' output until the cluster stores it.
 #[derive(Default)]
 pub(super) struct Renderer {
     state: RefCell<State>,
@@ -35,13 +35,13 @@ pub(super) struct Renderer {
 #[derive(Default)]
 struct State {
     wanted: BTreeSet<Arc<Rendering>>,
-    results: Results,
+    results: BTreeMap<Arc<Rendering>, Rendered>,
     /// For each failed one: when it runs again, and the pause before that.
     retries: BTreeMap<Arc<Rendering>, (Instant, Duration)>,
 }
 
 impl Renderer {
-    pub(super) fn results(&self) -> Results {
+    pub(super) fn results(&self) -> BTreeMap<Arc<Rendering>, Rendered> {
         self.state.borrow().results.clone()
     }
 

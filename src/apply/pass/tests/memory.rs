@@ -1,0 +1,179 @@
+//! A folder with a chart, as a leader applies it. The tests print in place of Helm.
+
+use super::*;
+use crate::manifests::checkout::Checkout;
+use crate::manifests::folders::{Context, Folders};
+use crate::manifests::memory::Memory;
+use crate::manifests::printed::Printed;
+use crate::manifests::rendering::Images;
+use crate::manifests::tree::Tree;
+
+const PASSWORD: &str =
+    "{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: %}}";
+const WITH_URL: &str = "{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: %, url: 'db://app:%@db'}}";
+const JOB: &str = "{apiVersion: batch/v1, kind: Job, metadata: {name: init-%}, spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: a}]}}}}";
+const STORED: &str = "secrets/kube-system/";
+
+/// What the repository and the cluster have.
+#[derive(Clone, Copy, Default)]
+struct Inputs<'a> {
+    /// The chart's objects, with `%` for each one's random word. Without any, the repository has no chart.
+    chart: &'a [&'a str],
+    api_version: &'a str,
+}
+
+fn chart<'a>(chart: &'a [&'a str]) -> Inputs<'a> {
+    Inputs {
+        chart,
+        ..Inputs::default()
+    }
+}
+
+impl Cluster {
+    async fn for_charts() -> Self {
+        let cluster = Self::new().await;
+        cluster.create(&SHOP.replace("shop", "kube-system")).await;
+        cluster
+    }
+
+    /// One pass of a new leader. Returns whether it has rendered, and the problems.
+    async fn follow(&self, inputs: Inputs<'_>) -> (bool, String) {
+        let spec = json!({"chart": "db", "valuesContent": inputs.chart.concat()});
+        let file = json!({"apiVersion": "helm.cattle.io/v1", "kind": "HelmChart", "metadata": {"name": "db"}, "spec": spec});
+        let mut tree = Tree::default();
+        tree.files.insert("plain/a.yaml".into(), SETTINGS.into());
+        if !inputs.chart.is_empty() {
+            tree.files
+                .insert("db/a.yaml".into(), file.to_string().into());
+        }
+        let (checkout, mut context) = (Checkout::of(tree.into()), Context::default());
+        let memory = Arc::new(Memory::load(self, &Images::default()).await.unwrap());
+        context.results.memory = memory.clone();
+        context.capabilities.api_versions = vec![inputs.api_version.to_owned()];
+        for rendering in Folders::read(&checkout, &context).unwrap().renderings {
+            if context.results.get(&rendering).is_none() {
+                let [first, second] = [0, 1].map(|run| {
+                    let print = |(index, text): (usize, &&str)| {
+                        let seed = format!("{} {run} {index}", self.0.request_count.get());
+                        let word = format!("{:o}", kagero_trust::short_digest(seed.as_bytes()));
+                        let word: String = word.bytes().map(|it| char::from(it + 60)).collect();
+                        format!("---\n{}\n", text.replace('%', &word))
+                    };
+                    inputs
+                        .chart
+                        .iter()
+                        .enumerate()
+                        .map(print)
+                        .collect::<String>()
+                });
+                let printed = Printed::of_runs(&first, &second);
+                context.results.ended.insert(rendering, Ok(printed.into()));
+            }
+        }
+        let mut folders = Folders::read(&checkout, &context).unwrap();
+        assert_eq!(folders.obstacles, [].into());
+        let additions = memory.additions(&mut folders, &context.results);
+        memory.store(self, &folders, additions).await.unwrap();
+        let outcomes = folders.set.apply(self).await.unwrap();
+        memory.collect(self, &folders, &outcomes).await.unwrap();
+        let problems = outcomes.values().flat_map(|it| &it.problems);
+        (
+            !context.results.ended.is_empty(),
+            problems.map(ToString::to_string).collect(),
+        )
+    }
+
+    fn password(&self) -> Value {
+        self.stored("secrets/default/db")["data"]["password"].clone()
+    }
+}
+
+fn in_default(document: &str) -> String {
+    document.replacen("metadata: {", "metadata: {namespace: default, ", 1)
+}
+
+#[tokio::test]
+async fn a_new_leader_renders_nothing_and_a_new_kind_runs_no_job() {
+    let (cluster, mut inputs) = (Cluster::for_charts().await, chart(&[PASSWORD, JOB]));
+    assert_eq!(cluster.follow(inputs).await, (true, String::new()));
+    let revision = cluster.revision();
+    assert_eq!(cluster.follow(inputs).await, (false, String::new()));
+    assert_eq!(cluster.revision(), revision);
+
+    inputs.api_version = "example.com/v1";
+    assert_eq!(cluster.follow(inputs).await, (true, String::new()));
+    assert_eq!(
+        cluster.revision(),
+        revision + 2,
+        "one output takes the other's place"
+    );
+    assert_eq!(cluster.count(STORED), 1);
+}
+
+#[tokio::test]
+async fn a_second_password_fails_the_folder_until_it_is_reverted_or_drawn_anew() {
+    let (cluster, first) = (Cluster::for_charts().await, chart(&[PASSWORD]));
+    cluster.follow(first).await;
+    let password = cluster.password();
+    for objects in [&[WITH_URL][..], &[WITH_URL, WEB]] {
+        let (_, problems) = cluster.follow(chart(objects)).await;
+        assert!(
+            problems.contains("makes data.url from the same"),
+            "{problems}"
+        );
+        assert!(problems.ends_with("delete Secret default/db"), "{problems}");
+        assert_eq!(
+            (cluster.count(STORED), cluster.count("deployments/")),
+            (2, 0)
+        );
+    }
+    assert_eq!(cluster.follow(first).await, (false, String::new()));
+    assert_eq!(
+        (cluster.password(), cluster.count(STORED)),
+        (password.clone(), 1)
+    );
+
+    cluster.follow(chart(&[WITH_URL])).await;
+    cluster
+        .delete(&in_default(&PASSWORD.replace('%', "a")))
+        .await;
+    assert_eq!(
+        cluster.follow(chart(&[WITH_URL])).await,
+        (false, String::new())
+    );
+    assert_ne!(cluster.password(), password);
+}
+
+#[tokio::test]
+async fn a_removed_chart_is_remembered_while_its_claims_stay() {
+    let cluster = Cluster::for_charts().await;
+    cluster.follow(chart(&[PASSWORD])).await;
+    let password = cluster.password();
+    // The stored output then has another draw than the cluster.
+    cluster.follow(chart(&[PASSWORD, CLAIM])).await;
+    for without in [&[][..], &[CLAIM]] {
+        for _ in 0..2 {
+            assert_eq!(cluster.follow(chart(without)).await.1, "");
+            assert_eq!(cluster.password(), Value::Null);
+        }
+        let (_, problems) = cluster.follow(chart(&[WITH_URL, CLAIM])).await;
+        assert!(
+            problems.contains("delete Secret kube-system/kagero-remembered-"),
+            "{problems}"
+        );
+        assert_eq!(cluster.follow(chart(&[PASSWORD, CLAIM])).await.1, "");
+        assert_eq!(
+            (cluster.password(), cluster.count(STORED)),
+            (password.clone(), 1)
+        );
+    }
+    cluster.follow(chart(&[])).await;
+    assert_eq!(cluster.count(STORED), 1);
+    let claim = in_default(CLAIM);
+    cluster
+        .patch(&claim, json!({"metadata": {"finalizers": null}}))
+        .await;
+    cluster.delete(&claim).await;
+    cluster.follow(chart(&[])).await;
+    assert_eq!(cluster.count(STORED), 0);
+}
