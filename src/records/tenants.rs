@@ -1,5 +1,7 @@
 //! The spec and the status of a Tenant. `resource/schema/own.txt` has the same fields.
 
+pub mod conditions;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -44,6 +46,13 @@ pub struct Spec {
     pub await_secret: bool,
     pub disks: BTreeMap<String, u32>,
     pub timeout_seconds: Option<u32>,
+    // A spec without the following keeps its digest, and suits a host of c41cf81e.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trial_seconds: Option<u32>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_downgrade: bool,
 }
 
 /// What the leader has done, and what the tenant says of itself.
@@ -64,8 +73,11 @@ pub struct TenantStatus {
     pub failed_revision: String,
     /// The image of the last change that succeeded.
     pub image: String,
-    /// The image to which it changes. After a failure: the image that did not start, if that was the cause.
+    /// The image to which it changes.
     pub next_image: String,
+    /// An image that it has, and that is not proven yet; or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub on_trial: String,
     /// The `host:port` of its API.
     pub address: String,
     /// How many members it has.
@@ -76,7 +88,7 @@ pub struct TenantStatus {
     pub warnings: Vec<String>,
     /// `None` until it has served.
     pub health: Option<Health>,
-    /// `Ready`: the spec is applied, and the tenant says that it is well.
+    /// `Ready`: the spec is applied, its image is not on trial, and the tenant says that it is well.
     pub conditions: Vec<Condition>,
 }
 

@@ -10,7 +10,7 @@ use kagero_client::outcome::Outcome;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::push::store_nodes_program;
 use kagero_client::wait::Deadline;
-use kagero_client::{duration, push, status, text_file};
+use kagero_client::{push, status, text_file};
 use kagero_io::entropy::Entropy;
 use kagero_protocol::push::PROGRAM_NAME;
 use kagero_records::tenants::{Spec, State, TenantStatus};
@@ -21,7 +21,7 @@ use crate::address::{self, Door};
 use crate::credentials::print_kubeconfig;
 use crate::host::Host;
 use crate::objects::{NAMESPACES, Objects, SECRETS};
-use crate::options::{Options, parse_image};
+use crate::options::{Options, Terms, parse_image, parse_seconds};
 use crate::order::{Order, check_host};
 use crate::plan::Plan;
 use crate::pods::Pods;
@@ -46,9 +46,8 @@ pub struct Target {
 
 /// The leader gets it as the Tenant's `timeoutSeconds`.
 fn parse_timeout(text: &str) -> Result<u32, &'static str> {
-    let seconds = i32::try_from(duration::parse_limit(text)?.as_secs()).ok();
-    let seconds = seconds.filter(|it| *it > 0).map(i32::unsigned_abs);
-    seconds.ok_or("expected a second or more, and less than 68 years")
+    let seconds = Some(parse_seconds(text)?).filter(|it| *it > 0);
+    seconds.ok_or("expected a second or more")
 }
 
 impl Target {
@@ -92,7 +91,7 @@ impl Before {
 #[derive(Args, Debug)]
 pub struct CreateArgs {
     #[command(flatten)]
-    target: Target,
+    pub target: Target,
     #[command(flatten)]
     options: Options,
     /// File with the tenant's secret, to restore it from --snapshots or to open sealed Secrets [default: a new one]
@@ -211,7 +210,8 @@ impl CreateArgs {
             if inputs != old_inputs {
                 spec.secret_name = store_inputs(&own, name, &inputs).await?;
             }
-            Box::pin(order.carry_out(before.spec.as_ref(), spec.clone())).await
+            Box::pin(order.carry_out_on(self.options.terms, before.spec.as_ref(), spec.clone()))
+                .await
         };
         let status = match Box::pin(start).await {
             Err(error) if is_new => {
@@ -355,7 +355,7 @@ pub fn warnings(record: &Record) -> impl Iterator<Item = &'static str> {
         .filter_map(|(applies, warning)| applies.then_some(warning))
 }
 
-fn check_members(tenant: &Tenant, status: &TenantStatus, outcome: &mut Outcome) {
+pub fn check_members(tenant: &Tenant, status: &TenantStatus, outcome: &mut Outcome) {
     let (name, ready, all) = (&tenant.name, status.ready_members, status.members);
     if ready < all {
         outcome.undone(
@@ -384,7 +384,7 @@ async fn check_restored(
         outcome.undone(
             format!("{name} is empty"),
             format!("{url} had no snapshot"),
-            format!("If you meant to restore it, run `kagero tenant delete {name}`, and correct --snapshots. Otherwise it is ready for use"),
+            format!("If you meant to restore it, run `kagero tenant delete {name} --forget`, and correct --snapshots. Otherwise it is ready for use"),
         );
     }
     Ok(())
@@ -419,6 +419,8 @@ pub struct UpgradeArgs {
     /// Image whose entry point is Kagero [default: the host's program]
     #[arg(long, value_name = "IMAGE", value_parser = parse_image)]
     image: Option<String>,
+    #[command(flatten)]
+    terms: Terms,
 }
 
 impl UpgradeArgs {
@@ -428,26 +430,12 @@ impl UpgradeArgs {
         let (current, before) =
             futures::try_join!(Tenant::load(client, name), Box::pin(Before::read(&order)))?;
         let mut spec = before.spec.clone().with_context(|| name.unknown())?;
-        spec.image = if let Some(image) = &self.image {
-            image.clone()
-        } else {
-            let image = store_nodes_program(client, &name.namespace()).await?;
-            let (own, hosts) = (
-                &current.record,
-                Record {
-                    image,
-                    ..Record::default()
-                },
-            );
-            ensure!(
-                own.is_at_most(hosts.version()) || !hosts.is_at_most(own.version()),
-                "{name} runs {}, which is later than the host's {}: upgrade the host, or name an --image",
-                own.version(),
-                hosts.version()
-            );
-            hosts.image
+        spec.image = match &self.image {
+            Some(image) => image.clone(),
+            None => store_nodes_program(client, &name.namespace()).await?,
         };
-        let status = Box::pin(order.carry_out(before.spec.as_ref(), spec)).await?;
+        self.terms.merge(&mut spec);
+        let status = Box::pin(order.carry_out_on(self.terms, before.spec.as_ref(), spec)).await?;
         order.wait_for_nested().await?;
         let (old, new) = (&current.record.image, &status.image);
         print(if old == new {

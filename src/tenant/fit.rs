@@ -30,7 +30,7 @@ pub fn check_quotas(quotas: &[Value], old: &Value, new: &Value) -> Result<(), St
             ) {
                 ("cpu" | "memory", None, None) => {
                     return Err(format!(
-                        "the quota {name} limits {key}, which members do not set; give its namespace a LimitRange"
+                        "the quota {name} limits {key}, which members do not set; use --cpu, or give its namespace a LimitRange"
                     ));
                 }
                 ("cpu" | "memory", old, Some(new)) => new - old.unwrap_or_default(),

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::Args;
 use k8s_openapi::api::core::v1::Toleration;
-use kagero_client::text_file;
+use kagero_client::keys_file::{self, Dialect, Variable};
+use kagero_client::{duration, text_file};
 use kagero_records::tenants::Spec;
 use kagero_resource::request::names;
 use kagero_resource::schema::document::yaml::{self, Scalars};
 use kagero_resource::schema::quantity::Quantity;
-use kagero_resource::validate::tenant::{MEMORY_BYTES_MIN, NESTED_MAX, image_error};
+use kagero_resource::validate::tenant::{MEMORY_BYTES_MIN, NESTED_MAX, cpu_error, image_error};
 use serde_json::{Map, Value, json};
 
 use crate::add_ons;
@@ -30,6 +31,9 @@ pub struct Options {
     /// Memory limit of each member; the tenant's state may take a twelfth of it [default: 1Gi]
     #[arg(long, value_name = "QUANTITY", value_parser = parse_memory)]
     memory: Option<String>,
+    /// CPU limit of each member, such as 500m, or `none` [default: none]
+    #[arg(long, value_name = "QUANTITY", value_parser = parse_cpu)]
+    cpu: Option<CpuLimit>,
     /// What each member requests of its machine [default: cpu=25m,memory=32Mi]
     #[arg(long, value_name = "RESOURCE=QUANTITY,…", value_delimiter = ',', value_parser = parse_request)]
     requests: Vec<(String, String)>,
@@ -48,6 +52,8 @@ pub struct Options {
     /// Image whose entry point is Kagero [default: the host's program]
     #[arg(long, value_name = "IMAGE", value_parser = parse_image)]
     image: Option<String>,
+    #[command(flatten)]
+    pub terms: Terms,
     /// Object store for the tenant's backups: s3://, az:// or gs://BUCKET/PATH. Needs --env-file
     #[arg(long, value_name = "URL", value_parser = parse_store)]
     snapshots: Option<String>,
@@ -71,6 +77,30 @@ pub struct Options {
     replace: Vec<usize>,
 }
 
+/// `None` for `none`.
+#[derive(Clone, Debug)]
+struct CpuLimit(Option<String>);
+
+/// How a tenant takes another image.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct Terms {
+    /// How long members must run a new image without a crash to prove it; 0 for no trial. The Tenant keeps it [default: 3m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
+    trial: Option<u32>,
+    /// Take an image whose tag names an earlier version than the tenant runs
+    #[arg(long)]
+    pub allow_downgrade: bool,
+    /// Take an image although it has failed, and let other tenants do so once it is proven
+    #[arg(long)]
+    pub retry: bool,
+}
+
+impl Terms {
+    pub fn merge(self, spec: &mut Spec) {
+        spec.trial_seconds = self.trial.or(spec.trial_seconds);
+    }
+}
+
 impl Options {
     /// Changes a spec, and the variables, files and manifests that it names. A new tenant may have no image yet.
     pub fn merge(
@@ -82,6 +112,10 @@ impl Options {
         spec.image = self.image.clone().unwrap_or(spec.image.clone());
         spec.members = self.members.or(spec.members);
         spec.memory = self.memory.clone().or(spec.memory.take());
+        if let Some(CpuLimit(limit)) = &self.cpu {
+            spec.cpu.clone_from(limit);
+        }
+        self.terms.merge(spec);
         spec.nested = self.nested.unwrap_or(spec.nested);
         spec.nested_memory = self.nested_memory.clone().or(spec.nested_memory.take());
         spec.address = self.address.or(spec.address);
@@ -148,22 +182,22 @@ fn read(path: &Path) -> anyhow::Result<String> {
 /// Errors never show a line, which may hold a password.
 fn parse_variables(text: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let mut variables = BTreeMap::new();
-    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let pair = line.trim_start_matches("export ").split_once('=');
-        let pair = pair.map(|(name, value)| (name.trim(), value.trim()));
-        let pair = pair.filter(|(name, _)| names::config_key_error(name).is_none());
-        let (name, value) = pair.with_context(|| format!("line {number}: expected NAME=VALUE"))?;
+    for variable in keys_file::variables(text, Dialect::Typed) {
+        let Variable {
+            line: number,
+            name,
+            value,
+            ..
+        } = variable?;
+        ensure!(
+            names::config_key_error(&name).is_none(),
+            "line {number}: expected NAME=VALUE"
+        );
         ensure!(
             !name.starts_with("KAGERO_"),
             "line {number}: {name} is a setting; use --set"
         );
-        let unquoted = ['"', '\'']
-            .into_iter()
-            .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
-        variables.insert(name.to_owned(), unquoted.unwrap_or(value).to_owned());
+        variables.insert(name, value);
     }
     Ok(variables)
 }
@@ -199,6 +233,22 @@ fn parse_memory(text: &str) -> Result<String, &'static str> {
     Quantity::canonical(text)
         .filter(|_| is_enough)
         .ok_or("expected a quantity such as 2Gi, at least 256Mi")
+}
+
+fn parse_cpu(text: &str) -> Result<CpuLimit, &'static str> {
+    match cpu_error(text) {
+        _ if text == "none" => Ok(CpuLimit(None)),
+        Some(problem) => Err(problem),
+        None => Ok(CpuLimit(Quantity::canonical(text))),
+    }
+}
+
+/// A duration for a field of the spec.
+pub fn parse_seconds(text: &str) -> Result<u32, &'static str> {
+    let seconds = i32::try_from(duration::parse_limit(text)?.as_secs());
+    seconds
+        .map(i32::unsigned_abs)
+        .map_err(|_| "expected less than 68 years")
 }
 
 fn parse_label(text: &str) -> Result<(String, String), String> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use kagero_client::client::Client;
+use kagero_client::duration;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::{self, Deadline, TimedOut, Timeout, Unmet, Wait, not_yet};
 use kagero_io::entropy::Entropy;
@@ -13,9 +14,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::objects::{Objects, STATEFUL_SETS, TENANTS};
+use crate::options::Terms;
 use crate::pods::{Pods, Progress};
-use crate::record::{Name, found};
+use crate::record::{Name, Stored, found};
+use crate::resolve::version::are_same;
+use crate::rollout::proof;
 use crate::template::{self, NESTED};
+use crate::turns::failed::Failed;
 use crate::{TIMEOUT_SECONDS_DEFAULT, digest, is_deleted, is_ready, name_of};
 
 /// One object is cheap to read, and most steps take less than a second.
@@ -69,6 +74,16 @@ impl Order<'_> {
         old: Option<&Spec>,
         lasting: Spec,
     ) -> anyhow::Result<TenantStatus> {
+        self.carry_out_on(Terms::default(), old, lasting).await
+    }
+
+    /// The same, with a consent that holds only for this change.
+    pub async fn carry_out_on(
+        &self,
+        terms: Terms,
+        old: Option<&Spec>,
+        lasting: Spec,
+    ) -> anyhow::Result<TenantStatus> {
         let timeout_seconds = self.timeout_seconds.or(lasting.timeout_seconds);
         let (order, spec) = (
             Self {
@@ -77,17 +92,40 @@ impl Order<'_> {
             },
             Spec {
                 timeout_seconds,
+                allow_downgrade: terms.allow_downgrade || lasting.allow_downgrade,
                 ..lasting.clone()
             },
         );
         let attempt = digest(&json!(Entropy::from_system().bytes::<16>()));
+        // The leader checks the same, unless it is of an earlier release.
+        if let Some(stored) = Stored::read(&self.name.objects(self.client)).await? {
+            proof::check_consent(&stored, &spec)?;
+        }
+        if terms.retry {
+            Failed::forget(self.client, &spec.image).await?;
+        }
+        // Another tenant's trial may come first.
+        let patience = match self.timeout_seconds {
+            Some(_) => order.timeout(),
+            None => order.timeout() + proof::length(&spec),
+        };
         let generation = self.write(old, &spec, &attempt).await?;
-        let outcome = order.wait(generation, &attempt).await?;
+        let outcome = order
+            .wait(generation, &attempt, &spec.image, patience)
+            .await?;
         if let (Err(cause), Some(old)) = (&outcome, old) {
             let restored = self.write(Some(&spec), old, &attempt).await;
             restored.with_context(|| format!("{cause:#}; its Tenant still has the new spec"))?;
         } else if spec != lasting {
             self.write(Some(&spec), &lasting, &attempt).await?;
+        }
+        if let Some(status) = outcome.as_ref().ok().filter(|it| !it.on_trial.is_empty()) {
+            print_stderr(format_args!(
+                "not proven yet: {}. To wait for that: kubectl wait --for condition=Ready tenant/{} --timeout {}",
+                status.message,
+                self.name,
+                duration::format(proof::length(&spec) + order.timeout())
+            ));
         }
         outcome
     }
@@ -125,11 +163,13 @@ impl Order<'_> {
         bail!("the Tenant {name} keeps changing: repeat the command")
     }
 
-    /// The outer error means that the outcome is not known.
+    /// `patience` is for its turn. The outer error means that the outcome is not known.
     async fn wait(
         &self,
         generation: i64,
         attempt: &str,
+        image: &str,
+        patience: Duration,
     ) -> anyhow::Result<anyhow::Result<TenantStatus>> {
         let mut follower = Follower {
             order: self,
@@ -145,7 +185,12 @@ impl Order<'_> {
                 Some(Phase::Failed) => {
                     return Ok(Err(anyhow!("{}{}", status.message, follower.last_words)));
                 }
-                Some(Phase::Waiting) => self.deadline(),
+                Some(Phase::Waiting) => {
+                    if let Some(refusal) = self.refusal(image, &status).await {
+                        return Ok(Err(anyhow!("nothing was changed: {refusal}")));
+                    }
+                    Timeout::<0>::of(patience).deadline()
+                }
                 _ => Deadline::after(2 * self.timeout() + GRACE),
             };
             let wait = Wait::new(deadline).every(STATUS_INTERVAL);
@@ -162,6 +207,12 @@ impl Order<'_> {
             }
             status = next;
         }
+    }
+
+    /// Set if the tenant waits for an image that has failed. A user who may not read their record waits until the timeout.
+    async fn refusal(&self, image: &str, status: &TenantStatus) -> Option<String> {
+        let failed = Failed::read(self.client, image).await.ok()??;
+        (!are_same(image, &status.image)).then(|| failed.refusal(self.name, image))
     }
 
     /// The end of the log of a pod that runs but is not ready, if there is one. It says what the node waits for.

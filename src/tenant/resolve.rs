@@ -1,5 +1,7 @@
 //! Turns a Tenant's spec into its record and plan, and an earlier release's record into a spec. No I/O.
 
+pub mod version;
+
 use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
@@ -116,7 +118,14 @@ pub fn resolve(
             record.memory
         );
     }
+    if let Some((request, limit)) = spec.requests.get("cpu").zip(spec.cpu.as_ref()) {
+        ensure!(
+            Quantity::parse(request)? <= Quantity::parse(limit)?,
+            "a member requests {request} of cpu, which is more than its limit: raise --cpu above {limit}"
+        );
+    }
     let placement = Placement {
+        cpu: spec.cpu.clone(),
         requests: spec.requests.clone(),
         tolerations: spec.tolerations.clone(),
     };

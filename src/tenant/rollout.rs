@@ -2,13 +2,16 @@
 //!
 //! A step follows from the stored rollout, the record and the pods, so any leader can go on.
 
+pub mod proof;
+
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 
+use self::proof::Proof;
 use crate::pods::{Pods, Progress};
-use crate::record::{Member, Placement, Record};
+use crate::record::{Member, Placement, Record, Tenant};
 
 /// What a user has asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +40,9 @@ pub struct Rollout {
     pub failure: Option<Failure>,
     /// The members that have changed in the present direction.
     pub changed: BTreeSet<usize>,
+    /// Set if it brings an image that is not proven.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proof: Option<Proof>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +51,19 @@ pub struct Failure {
     pub cause: String,
     /// Whether a new pod did not come up, which would happen to other tenants too.
     pub is_of_new_pod: bool,
+    /// Whether the members do not serve although their pods are ready.
+    #[serde(default)]
+    pub is_stuck: bool,
+}
+
+impl Failure {
+    pub fn new(cause: String, is_of_new_pod: bool) -> Self {
+        Self {
+            cause,
+            is_of_new_pod,
+            is_stuck: false,
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -94,6 +113,28 @@ impl Rollout {
             former,
             failure: None,
             changed: BTreeSet::new(),
+            proof: None,
+        }
+    }
+
+    /// One that only goes back to the settled members. It waits for those that are `present`.
+    pub fn back(wish: Wish, tenant: &Tenant, present: &BTreeSet<usize>, failure: Failure) -> Self {
+        let record = &tenant.record;
+        Self {
+            wish,
+            wanted: Record {
+                settled: Vec::new(),
+                ..record.clone()
+            },
+            placement: tenant.placement.clone(),
+            former: record.settled.clone(),
+            served: (0..record.members.len())
+                .map(|it| present.contains(&it))
+                .collect(),
+            is_tried: true,
+            failure: Some(failure),
+            changed: BTreeSet::new(),
+            proof: None,
         }
     }
 
@@ -146,8 +187,9 @@ impl Rollout {
             .iter()
             .copied()
             .filter(|index| members[*index] != target[*index]);
+        let is_stuck = self.failure.as_ref().is_some_and(|it| it.is_stuck);
         let (serving, idle): (Vec<_>, Vec<_>) =
-            stale.partition(|index| pods.is_ready(&members[*index].pod));
+            stale.partition(|index| !is_stuck && pods.is_ready(&members[*index].pod));
         // One that is away only for a moment keeps its pod until the new ones have shown that they work.
         let is_lost = |index: &usize| {
             goes_back || !self.has_served(*index) || members[*index].disk != target[*index].disk

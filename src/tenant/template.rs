@@ -6,10 +6,14 @@
 use kagero_records::tenants::{ATTEMPT, Spec};
 use serde_json::{Value, json};
 
+use crate::address::Door;
 use crate::host::Host;
 use crate::network::{self, API, PEER, Ports, with_port};
+use crate::objects::{BUDGETS, DEPLOYMENTS, Kind, SECRETS, SERVICES, STATEFUL_SETS, kind_of};
 use crate::plan::{CONFIG, FILE_PREFIX, Plan, VARIABLE_PREFIX, manifest_key};
-use crate::record::{Member, Name, RECORD, ROLE_LABEL, SECRET, Stored, TENANT_LABEL, Tenant};
+use crate::record::{
+    Member, Name, PORTS, RECORD, ROLE_LABEL, Record, SECRET, Stored, TENANT_LABEL, Tenant,
+};
 use crate::{address, digest, token};
 
 const IMAGE_QUOTA: &str = "KAGERO_IMAGE_QUOTA";
@@ -32,17 +36,16 @@ pub const PRIORITY: i64 = 1_000_000;
 /// Enough for a member with a small state, also while it starts.
 const REQUESTS_DEFAULT: [(&str, &str); 2] = [("cpu", "25m"), ("memory", "32Mi")];
 
-/// All objects in its namespace but the secret and the plans. Until the host has assigned the ports, there are no pods.
+/// All its objects but its namespace and the Secrets that it is made from. Until the host has assigned the ports, there are no pods.
 pub fn objects(tenant: &Tenant, stored: &Stored, host: &Host, ports: Option<&Ports>) -> Vec<Value> {
     let Tenant { name, record, .. } = tenant;
-    let stored = object(
-        name,
-        "v1/ConfigMap",
-        RECORD,
-        json!({"data": stored.to_data()}),
-    );
-    let mut objects = vec![with_role(RECORD, stored)];
-    objects.extend(network::services(name));
+    let mut data = stored.to_data();
+    if let Some(ports) = ports {
+        data[PORTS] = json!(ports).to_string().into();
+    }
+    let stored = object(name, "v1/ConfigMap", RECORD, json!({"data": data}));
+    let mut objects = vec![with_role(RECORD, stored), priority_class()];
+    objects.extend(network::services(name, ports));
     let Some(ports) = ports else {
         return objects;
     };
@@ -107,6 +110,27 @@ pub fn objects(tenant: &Tenant, stored: &Stored, host: &Host, ports: Option<&Por
     objects
 }
 
+/// The objects that other options would give a tenant. Claims are not among them: they go at the end of a rollout.
+pub fn unwanted(record: &Record, objects: &[Value]) -> Vec<(Kind, String)> {
+    let others = [
+        (BUDGETS, "members"),
+        (STATEFUL_SETS, NESTED),
+        (SECRETS, NESTED),
+    ];
+    // The host may offer an address again.
+    let door = (record.door == Door::Machines).then_some((SERVICES, "address"));
+    let others = others.into_iter().chain(door);
+    let members = (0..MEMBERS_MAX).map(|index| (DEPLOYMENTS, member_name(index)));
+    let is_wanted = |(kind, name): &(Kind, String)| {
+        let mut objects = objects.iter();
+        objects.any(|it| kind_of(it) == *kind && crate::name_of(it) == name)
+    };
+    members
+        .chain(others.map(|(kind, name)| (kind, name.to_owned())))
+        .filter(|it| !is_wanted(it))
+        .collect()
+}
+
 pub fn member_name(index: usize) -> String {
     format!("member-{}", index + 1)
 }
@@ -124,7 +148,7 @@ pub fn tenant(name: &Name, spec: &Spec) -> Value {
     json!({"apiVersion": "kagero.dev/v1", "kind": "Tenant", "metadata": {"name": name.as_str()}, "spec": spec})
 }
 
-pub fn priority_class() -> Value {
+fn priority_class() -> Value {
     json!({
         "apiVersion": "scheduling.k8s.io/v1",
         "kind": "PriorityClass",
@@ -259,6 +283,7 @@ pub fn member(tenant: &Tenant, host: &Host, ports: &Ports, index: usize, disk: u
         "resources": {"requests": requests, "limits": {"memory": record.memory}},
         "startupProbe": startup_probe(),
     });
+    let container = with_cpu_limit(tenant, container);
     let mut pod = confine(pod(tenant, MEMBER, container, &volumes));
     let others = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {ROLE_LABEL: MEMBER}}});
     pod["spec"]["affinity"]["podAntiAffinity"] = if record.is_spread {
@@ -295,10 +320,19 @@ pub fn trial(tenant: &Tenant, attempt: &str) -> Value {
         "args": ["run", "--runtime=none", "--require-init", "--help"],
         "resources": {"requests": {"cpu": "1m", "memory": "1Mi"}, "limits": {"memory": "128Mi"}},
     });
+    // A quota may ask each pod for a limit.
+    let container = with_cpu_limit(tenant, container);
     let mut pod = confine(pod(tenant, TRIAL, container, &[]));
     pod["spec"]["restartPolicy"] = json!("Never");
     pod["metadata"]["annotations"] = json!({ATTEMPT: attempt});
     object(&tenant.name, "v1/Pod", TRIAL, with_revision(pod))
+}
+
+fn with_cpu_limit(tenant: &Tenant, mut container: Value) -> Value {
+    if let Some(limit) = &tenant.placement.cpu {
+        container["resources"]["limits"]["cpu"] = json!(limit);
+    }
+    container
 }
 
 fn nested_pod(tenant: &Tenant, ports: &Ports) -> Value {

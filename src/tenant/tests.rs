@@ -22,6 +22,7 @@ use crate::resolve::{adopt, resolve};
 use crate::{items, template, text, token};
 
 mod changes;
+mod versions;
 
 const THREE: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
 
@@ -63,7 +64,7 @@ fn host(addresses: &[&str]) -> Host {
 
 /// The node ports count from 30000: `api-1`, `peer-1`, …, `api`, `peer`.
 fn ports() -> Ports {
-    let mut services = network::services(&shop());
+    let mut services = network::services(&shop(), None);
     services[0]["spec"]["clusterIP"] = json!("10.43.0.9");
     let all = services
         .iter_mut()
@@ -116,23 +117,6 @@ fn find(tenant: &Tenant, kind: &str) -> Option<Value> {
     )
     .into_iter()
     .find(|it| it["kind"] == kind)
-}
-
-#[test]
-fn only_a_tag_with_a_version_is_known_to_be_no_later_release() {
-    for (tag, expected) in [
-        ("0.2.0-0123456789ab", true),
-        ("v0.1.0", true),
-        ("0.10.0", false),
-        ("0.2", false),
-        ("latest", false),
-    ] {
-        let record = Record {
-            image: format!("registry:5000/kagero:{tag}"),
-            ..Record::default()
-        };
-        assert_eq!(record.is_at_most("0.2.0-rc.1"), expected, "{tag}");
-    }
 }
 
 #[test]

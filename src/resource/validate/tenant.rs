@@ -14,6 +14,8 @@ use crate::schema::quantity::Quantity;
 const NAME_CHARS_MAX: usize = 56;
 /// A twelfth of it is about the smallest quota for a cluster's state.
 pub const MEMORY_BYTES_MIN: u64 = 256 << 20;
+/// What a member requests by default, in billionths of a processor.
+const CPU_NANOS_MIN: i128 = 25_000_000;
 /// The most nested nodes.
 pub const NESTED_MAX: i64 = 100;
 
@@ -33,6 +35,12 @@ pub fn image_error(image: &str) -> Option<&'static str> {
     }
     (image.trim_end_matches(":latest") == "kagero.dev/self")
         .then_some("this image changes with each upgrade of the host; `kagero tenant image` makes one that stays")
+}
+
+/// Why this is no CPU limit of a member.
+pub fn cpu_error(limit: &str) -> Option<&'static str> {
+    let is_enough = Quantity::parse(limit).is_ok_and(|it| it.nanos() >= CPU_NANOS_MIN);
+    (!is_enough).then_some("expected a quantity such as 500m or 2, at least 25m")
 }
 
 pub(crate) fn check(object: &Value, causes: &mut Causes) {
@@ -71,6 +79,11 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
         &|it| it.as_i64() > Some(0),
         "expected at least 1",
     );
+    require(
+        "trialSeconds",
+        &|it| it.as_i64() >= Some(0),
+        "expected 0 or more",
+    );
     let is_address = |it: &Value| it.as_str().is_some_and(|it| it.parse::<IpAddr>().is_ok());
     require("address", &is_address, "expected an IP address");
     let is_disk = |key: &str, value: &Value| {
@@ -96,6 +109,9 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
 
     if let Some(problem) = image_error(spec["image"].as_str().unwrap_or_default()) {
         causes.invalid("spec.image", &spec["image"], problem);
+    }
+    if let Some(problem) = spec["cpu"].as_str().and_then(cpu_error) {
+        causes.invalid("spec.cpu", &spec["cpu"], problem);
     }
     if let Some(name) = non_empty_str(&spec["secretName"]) {
         check_name(causes, "spec.secretName", name, names::dns_subdomain_error);

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, anyhow, ensure};
 use kagero_io::entropy::Entropy;
-use kagero_records::tenants::Phase;
+use kagero_records::tenants::{Phase, Spec};
 use kagero_trust::ClusterSecret;
 use serde_json::json;
 use tokio::time::Instant;
@@ -10,11 +10,15 @@ use tokio::time::Instant;
 use super::tending::{IDLE_INTERVAL, Seen, Tending};
 use crate::host::Host;
 use crate::network::Ports;
-use crate::objects::{PRIORITY_CLASSES, SECRETS};
+use crate::objects::SECRETS;
 use crate::plan::Plan;
 use crate::record::{ADOPTED, Record, SECRET, Stored, Tenant};
+use crate::resolve::version::{self, are_same};
 use crate::resolve::{Resolved, resolve};
+use crate::rollout::proof::{self, Proof};
 use crate::rollout::{Rollout, Wish, check_replacement};
+use crate::turns::Need;
+use crate::turns::failed::Failed;
 use crate::{address, digest, template};
 
 impl Tending<'_> {
@@ -24,10 +28,16 @@ impl Tending<'_> {
         seen: &mut Seen,
         wish: &mut Wish,
     ) -> anyhow::Result<()> {
+        Box::pin(self.watch_trial(seen)).await?;
         let secret = self.secret(seen).await?;
         let inputs = Plan::read_inputs(&self.own, &seen.spec).await?;
-        let mut spec = seen.spec.clone();
-        spec.timeout_seconds = None;
+        // These say how to change, and not what to.
+        let spec = Spec {
+            timeout_seconds: None,
+            trial_seconds: None,
+            allow_downgrade: false,
+            ..seen.spec.clone()
+        };
         wish.revision = digest(&json!([spec, inputs.name(), secret.fingerprint()]));
         // Each status that is written causes a pass, so a failure must rest.
         let is_fresh = self
@@ -69,7 +79,8 @@ impl Tending<'_> {
     }
 
     pub(super) fn succeed(seen: &mut Seen, wish: &Wish) {
-        seen.tell(wish, Phase::Applied, "");
+        let message = seen.tell_trial();
+        seen.tell(wish, Phase::Applied, message);
         (seen.status.failed_revision, seen.status.next_image) = Default::default();
     }
 
@@ -132,7 +143,7 @@ impl Tending<'_> {
             .as_ref()
             .is_some_and(|it| it.settings == resolved.plan.settings);
         // A later release may have more settings. Its members judge them, and go back if they do not start.
-        if !has_same_settings && resolved.record.is_at_most(env!("CARGO_PKG_VERSION")) {
+        if !has_same_settings && version::is_known(&resolved.record.image) {
             self.program
                 .check_settings(&resolved.plan.settings)
                 .map_err(|problem| anyhow!("nothing was changed: spec.settings: {problem}"))?;
@@ -143,9 +154,18 @@ impl Tending<'_> {
                 .check_store_is_free(&self.cluster, &resolved.record)
                 .await?;
         }
-        let needs_turn = stored.record.is_founded && !has_same_options;
-        let new_image = Some(resolved.record.image.clone()).filter(|it| *it != stored.record.image);
-        if needs_turn && !self.has_turn(seen, wish, new_image.as_deref()) {
+        proof::check_consent(&stored, &seen.spec)?;
+        let (image, is_founded) = (resolved.record.image.clone(), stored.record.is_founded);
+        let is_new = !is_founded || proof::is_new(&stored.record, keeping.proof.as_ref(), &image);
+        if is_new && self.is_barred(seen, wish, &image).await? {
+            return Ok(());
+        }
+        let is_unproven = is_new && !self.is_proven(seen, &image, &host).await?;
+        let need = Need {
+            unproven: is_unproven.then_some(&image),
+            restarts: is_founded && !has_same_options,
+        };
+        if !self.has_turn(seen, wish, need) {
             return Ok(());
         }
 
@@ -157,9 +177,6 @@ impl Tending<'_> {
             record: stored.record.clone(),
         };
         self.set_security_level(seen, false, current.record.nested > 0)
-            .await?;
-        self.cluster
-            .ensure(PRIORITY_CLASSES, template::priority_class())
             .await?;
         self.own
             .ensure(
@@ -182,7 +199,7 @@ impl Tending<'_> {
                 .await;
             fits.context("nothing was changed")?;
         }
-        if needs_turn && !self.has_turn(seen, wish, new_image.as_deref()) {
+        if !self.has_turn(seen, wish, need) {
             return Ok(());
         }
         let phase = if current.record.is_founded {
@@ -191,21 +208,47 @@ impl Tending<'_> {
             Phase::Creating
         };
         seen.tell(wish, phase, "");
-        seen.status.next_image = new_image.unwrap_or_default();
+        let record = &current.record;
+        seen.status.next_image = Some(image.clone())
+            .filter(|it| *it != record.image)
+            .unwrap_or_default();
+        // A new tenant has nothing to go back to. Another name for an image on trial stays on trial.
+        let former = match &keeping.proof {
+            Some(proof) if is_unproven || are_same(&image, &record.image) => Some(&proof.former),
+            _ => Some(&record.image).filter(|_| is_unproven && is_founded),
+        };
+        let proof = former
+            .filter(|_| image != record.image)
+            .map(|former| Proof::new(former.clone(), &record.members, &seen.pods, &host));
+        if proof.is_some() && seen.status.on_trial.is_empty() {
+            seen.status.on_trial = image;
+        }
         // Before the rollout, so that the next leader knows who has a turn.
         self.report(seen).await?;
         let mut rollout =
             Rollout::new(wish.clone(), &current.record, &seen.pods, wanted, placement);
         // The one that it replaces may have just restarted a member.
         rollout.changed = keeping.rollout.map(|it| it.changed).unwrap_or_default();
+        rollout.proof = proof;
         keeping.rollout = Some(rollout);
         stored.keeping = Some(keeping);
         (seen.stored, self.waiting) = (Some(stored), None);
         Ok(())
     }
 
-    fn has_turn(&self, seen: &mut Seen, wish: &Wish, new_image: Option<&str>) -> bool {
-        let turn = self.board.check_turn(self.name.as_str(), new_image);
+    /// Whether the image has failed. That is an error for the tenant in which it did, and the others wait.
+    async fn is_barred(&self, seen: &mut Seen, wish: &Wish, image: &str) -> anyhow::Result<bool> {
+        let Some(failed) = Failed::read(self.cluster.api, image).await? else {
+            return Ok(false);
+        };
+        let refusal = failed.refusal(&self.name, image);
+        ensure!(failed.tenant != self.name.as_str(), refusal);
+        seen.tell(wish, Phase::Waiting, refusal);
+        Ok(true)
+    }
+
+    fn has_turn(&self, seen: &mut Seen, wish: &Wish, need: Need<'_>) -> bool {
+        let turn = self.board.check_turn(self.name.as_str(), need);
         turn.map_err(|cause| seen.tell(wish, Phase::Waiting, cause))
             .is_ok()
     }

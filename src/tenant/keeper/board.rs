@@ -1,6 +1,6 @@
 //! [`Board`]: what the tenants' tasks know of each other.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,18 +12,17 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::objects::{NAMESPACES, Objects, TENANTS};
-use crate::record::TENANT_LABEL;
+use crate::record::{Name, TENANT_LABEL};
+use crate::resolve::version::are_same;
+use crate::turns::Need;
 use crate::{resolve, text, turns};
-
-/// For so long after a tenant has given up an image, no other is the first to try it.
-const LEFT_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Board {
     /// A task writes its phase here before it awaits anything, so two never take the last turn.
     statuses: RefCell<BTreeMap<String, TenantStatus>>,
-    /// The image that each tenant has last stopped wanting, and when.
-    left: RefCell<BTreeMap<String, (String, Instant)>>,
+    /// When this leader read the Tenants.
+    filled: OnceCell<Instant>,
     pub balancer_ranges: RefCell<BTreeMap<String, Vec<Span>>>,
     pub alarms: RefCell<BTreeMap<String, Rc<Notify>>>,
 }
@@ -35,15 +34,7 @@ impl Board {
             Some(status) => statuses.insert(name.to_owned(), status.clone()),
             None => statuses.remove(name),
         };
-        let wanted = former.as_ref().map(|it| &it.next_image);
-        if let Some(image) =
-            wanted.filter(|it| !it.is_empty() && status.is_none_or(|new| new.next_image != **it))
-        {
-            let mut left = self.left.borrow_mut();
-            left.retain(|_, (_, at)| at.elapsed() < LEFT_TIME);
-            left.insert(name.to_owned(), (image.clone(), Instant::now()));
-        }
-        let turn = |it: &TenantStatus| (it.phase, it.next_image.clone());
+        let turn = |it: &TenantStatus| (it.phase, it.next_image.clone(), it.on_trial.clone());
         if former.as_ref().map(turn) != status.map(turn) {
             let waiting = statuses
                 .iter()
@@ -56,13 +47,26 @@ impl Board {
     }
 
     /// Says why the tenant `name` must wait.
-    pub fn check_turn(&self, name: &str, new_image: Option<&str>) -> Result<(), String> {
-        let left = self.left.borrow();
-        let recent = left.iter().filter(|(_, (_, at))| at.elapsed() < LEFT_TIME);
-        let recent: Vec<_> = recent
-            .map(|(name, (image, _))| (name.clone(), image.clone()))
-            .collect();
-        turns::check(name, new_image, &self.statuses.borrow(), &recent)
+    pub fn check_turn(&self, name: &str, need: Need<'_>) -> Result<(), String> {
+        turns::check(name, need, &self.statuses.borrow())
+    }
+
+    /// The tenants that have this image, and not on trial.
+    pub fn users_of(&self, image: &str) -> Vec<Name> {
+        let statuses = self.statuses.borrow();
+        let users = statuses
+            .iter()
+            .filter(|(_, it)| are_same(&it.image, image) && it.on_trial.is_empty());
+        users.filter_map(|(name, _)| name.parse().ok()).collect()
+    }
+
+    pub fn wake_all(&self) {
+        self.alarms.borrow().values().for_each(|it| it.notify_one());
+    }
+
+    /// For how long this leader has kept the tenants.
+    pub fn age(&self) -> Duration {
+        self.filled.get().map(Instant::elapsed).unwrap_or_default()
     }
 
     /// Reads all Tenants, and returns their names and those of the tenants that an earlier release has made.
@@ -83,6 +87,7 @@ impl Board {
                 .iter()
                 .map(|it| text(&it["metadata"]["labels"][TENANT_LABEL]).to_owned()),
         );
+        self.filled.get_or_init(Instant::now);
         Ok(names)
     }
 }

@@ -1,5 +1,7 @@
 //! Carries out the next step of a rollout. Each step is in the record before it is made.
 
+mod proving;
+
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -29,16 +31,15 @@ struct Run {
     host: Host,
     ports: Ports,
     rollout: Rollout,
-    /// The revision that was applied before it.
-    applied: String,
+    /// What was stored before it.
+    keeping: Keeping,
 }
 
 impl Run {
     fn stored(&self) -> Stored {
         let keeping = Keeping {
-            applied: self.applied.clone(),
-            placement: self.tenant.placement.clone(),
             rollout: Some(self.rollout.clone()),
+            ..self.keeping.clone()
         };
         Stored {
             record: self.tenant.record.clone(),
@@ -71,10 +72,9 @@ impl Hold {
                 stage: 0,
                 is_of_new_pod,
             }),
-            Progress::Failed(cause) => Err(Self::Fail(Failure {
-                cause: describe(cause),
-                is_of_new_pod,
-            })),
+            Progress::Failed(cause) => {
+                Err(Self::Fail(Failure::new(describe(cause), is_of_new_pod)))
+            }
         }
     }
 
@@ -87,10 +87,7 @@ impl Hold {
                 is_of_new_pod,
             }
         } else {
-            Self::Fail(Failure {
-                cause,
-                is_of_new_pod,
-            })
+            Self::Fail(Failure::new(cause, is_of_new_pod))
         }
     }
 }
@@ -105,10 +102,7 @@ impl From<anyhow::Error> for Hold {
                 is_of_new_pod,
             }
         } else {
-            Self::Fail(Failure {
-                cause,
-                is_of_new_pod,
-            })
+            Self::Fail(Failure::new(cause, is_of_new_pod))
         }
     }
 }
@@ -125,7 +119,7 @@ impl Tending<'_> {
             (false, true) => Phase::Failed,
             (false, false) => Phase::Creating,
         };
-        let failure = match Box::pin(self.make_step(seen, &mut run)).await {
+        let mut failure = match Box::pin(self.make_step(seen, &mut run)).await {
             Ok(Some(deed)) => {
                 seen.tell(&wish, phase, "");
                 seen.status.step = deed;
@@ -149,10 +143,10 @@ impl Tending<'_> {
                     seen.tell(&wish, phase, format!("waiting: {cause}"));
                     return Ok(POLL_INTERVAL);
                 }
-                Failure {
-                    cause: format!("after {timeout} s (--timeout): {cause}"),
+                Failure::new(
+                    format!("after {timeout} s (--timeout): {cause}"),
                     is_of_new_pod,
-                }
+                )
             }
         };
         let mut run = self.load_run(seen).await?;
@@ -167,6 +161,7 @@ impl Tending<'_> {
             Box::pin(self.give_up(seen, &run, message)).await?;
             return Ok(IDLE_INTERVAL);
         }
+        self.blame(seen, &run, &mut failure).await?;
         seen.tell(&wish, phase, format!("going back: {}", failure.cause));
         run.rollout.go_back(failure);
         self.store(seen, &run.tenant, run.stored(), &run.host, &run.ports)
@@ -175,34 +170,37 @@ impl Tending<'_> {
     }
 
     async fn load_run(&self, seen: &Seen) -> anyhow::Result<Run> {
-        let name = &self.name;
-        let Stored { record, keeping } = seen.stored.clone().context("it has no record")?;
-        let Keeping {
-            applied,
-            placement,
-            rollout,
-        } = keeping.unwrap_or_default();
-        let ports = Ports::read(&self.own, name).await?;
+        let stored = seen.stored.as_ref().context("it has no record")?;
+        let (tenant, host, ports) = self.load(stored).await?;
+        let mut keeping = stored.keeping.clone().unwrap_or_default();
         Ok(Run {
-            tenant: Tenant {
-                name: name.clone(),
-                secret: name
-                    .secret(&self.own)
-                    .await?
-                    .with_context(|| name.lost_secret())?,
-                plan: Plan::read(&self.own, &record.plan).await?,
-                placement,
-                record,
-            },
-            host: Host::read(self.cluster.api).await?,
-            ports: ports.with_context(|| name.lost_services())?,
-            rollout: rollout.context("it has no rollout")?,
-            applied,
+            tenant,
+            host,
+            ports,
+            rollout: keeping.rollout.take().context("it has no rollout")?,
+            keeping,
         })
+    }
+
+    pub(super) async fn load(&self, stored: &Stored) -> anyhow::Result<(Tenant, Host, Ports)> {
+        let name = &self.name;
+        let (ports, secret) = (self.ports().await?, name.secret(&self.own).await?);
+        let tenant = Tenant {
+            name: name.clone(),
+            secret: secret.with_context(|| name.lost_secret())?,
+            plan: Plan::read(&self.own, &stored.record.plan).await?,
+            placement: stored.keeping.clone().unwrap_or_default().placement,
+            record: stored.record.clone(),
+        };
+        let host = Host::read(self.cluster.api).await?;
+        Ok((tenant, host, ports.with_context(|| name.lost_services())?))
     }
 
     /// Returns what it has done; `None` once the rollout has ended.
     async fn make_step(&mut self, seen: &mut Seen, run: &mut Run) -> Result<Option<String>, Hold> {
+        if let Some(failure) = self.objection(seen, run).await? {
+            return Err(Hold::Fail(failure));
+        }
         let step = run.rollout.next(&run.tenant.record, &seen.pods);
         // A change stores the rollout itself.
         if !matches!(step, Step::Change(_)) {
@@ -454,13 +452,15 @@ impl Tending<'_> {
             self.set_security_level(seen, seen.spec.nested > 0, true)
                 .await?;
         }
+        let proof = run.next_proof();
         // Until the cleaning is done, a new leader must find the revision open.
         for applied in [String::new(), rollout.wish.revision.clone()] {
             let is_last = !applied.is_empty();
             let keeping = Keeping {
                 applied,
                 placement: wanted.placement.clone(),
-                rollout: None,
+                proof: proof.clone(),
+                ..run.keeping.clone()
             };
             let mut stored = Stored {
                 record: wanted.record.clone(),
@@ -491,23 +491,20 @@ impl Tending<'_> {
     async fn give_up(&mut self, seen: &mut Seen, run: &Run, message: String) -> anyhow::Result<()> {
         let (record, rollout) = (&run.tenant.record, &run.rollout);
         let applied = if record.members == record.settled {
-            run.applied.clone()
+            run.keeping.applied.clone()
         } else {
             String::new()
         };
         let keeping = Keeping {
             applied,
-            placement: run.tenant.placement.clone(),
-            rollout: None,
+            ..run.keeping.clone()
         };
         // Before the rollout goes, so that no leader begins it again.
         seen.tell(&rollout.wish, Phase::Changing, message);
         seen.status
             .failed_revision
             .clone_from(&rollout.wish.revision);
-        if rollout.failure.as_ref().is_none_or(|it| !it.is_of_new_pod) {
-            seen.status.next_image.clear();
-        }
+        seen.status.next_image.clear();
         self.report(seen).await?;
         self.begun = Some((rollout.wish.clone(), Instant::now()));
         self.remove_trial().await?;
@@ -523,6 +520,7 @@ impl Tending<'_> {
         )
         .await?;
         self.clean_up(seen, &run.tenant).await?;
+        seen.tell_trial();
         seen.status.phase = Some(Phase::Failed);
         Ok(())
     }

@@ -1,16 +1,16 @@
-//! Rollouts, turns, fit, health and adoption.
+//! Rollouts, fit, health and adoption.
 
 use std::collections::BTreeMap;
 
 use kagero_protocol::messages::ClusterStatus;
-use kagero_records::tenants::{Phase, State};
+use kagero_records::tenants::State;
 
 use super::*;
 use crate::record::{Keeping, Record};
 use crate::rollout::{Failure, Rollout, Step, Wish, check_replacement};
-use crate::{fit, health, resolve, turns};
+use crate::{fit, health, resolve};
 
-fn settled(words: &[&str]) -> Tenant {
+pub fn settled(words: &[&str]) -> Tenant {
     let mut tenant = create(&host(&THREE), None, words).unwrap();
     tenant.record.is_founded = true;
     tenant.record.settled = tenant.record.members.clone();
@@ -18,7 +18,7 @@ fn settled(words: &[&str]) -> Tenant {
 }
 
 /// The members' pods. Those for which `is_up` holds are ready, and the others crash.
-fn pods_of(record: &Record, is_up: impl Fn(usize, &Value) -> bool) -> Pods {
+pub fn pods_of(record: &Record, is_up: impl Fn(usize, &Value) -> bool) -> Pods {
     let pod = |(index, member): (usize, &crate::record::Member)| {
         let mut pod = member.pod.clone();
         pod["status"] = if is_up(index, &pod) {
@@ -70,10 +70,7 @@ fn play(
                     Step::Shrink => record.members.truncate(rollout.former.len()),
                     _ => {
                         assert!(rollout.failure.is_none(), "{story:?}");
-                        rollout.go_back(Failure {
-                            cause: String::new(),
-                            is_of_new_pod: true,
-                        });
+                        rollout.go_back(Failure::new(String::new(), true));
                     }
                 }
                 Vec::new()
@@ -209,46 +206,6 @@ fn a_tenant_of_an_earlier_template_keeps_its_pods_until_an_option_changes() {
     assert!(refusal(Stored::of(&json!({"data": data}))).contains("changed by hand"));
     data["record"] = json!(changed.record).to_string().into();
     assert_eq!(Stored::of(&json!({"data": data})).unwrap().keeping, None);
-}
-
-#[test]
-fn one_tenant_tries_a_new_image_and_its_failure_holds_the_others() {
-    let status = |phase, image: &str, next: &str| TenantStatus {
-        phase: Some(phase),
-        image: image.into(),
-        next_image: next.into(),
-        ..TenantStatus::default()
-    };
-    let may = |image, others: &[TenantStatus]| {
-        let all = others
-            .iter()
-            .enumerate()
-            .map(|(index, it)| (format!("t{index}"), it.clone()));
-        turns::check("me", image, &all.collect(), &[]).is_ok()
-    };
-    let (done, trying, failed) = (
-        status(Phase::Applied, "b", ""),
-        status(Phase::Changing, "a", "b"),
-        status(Phase::Failed, "a", "b"),
-    );
-    let (done, trying, failed) = (|| done.clone(), || trying.clone(), || failed.clone());
-    assert!(may(Some("b"), &[]) && !may(Some("b"), &[trying()]) && may(Some("c"), &[trying()]));
-    assert!(
-        may(Some("b"), &[done(), trying(), trying()])
-            && !may(None, &[done(), trying(), trying(), trying()])
-    );
-    assert!(
-        !may(Some("b"), &[done(), failed()])
-            && may(Some("c"), &[failed()])
-            && may(None, &[failed()])
-    );
-    let may_after = |leaver: &str, other: TenantStatus| {
-        let all = [("other".into(), other)].into();
-        turns::check("me", Some("b"), &all, &[(leaver.into(), "b".into())]).is_ok()
-    };
-    let moved_on = || status(Phase::Changing, "a", "c");
-    assert!(!may_after("other", moved_on()));
-    assert!(may_after("me", moved_on()) && may_after("other", done()));
 }
 
 #[test]

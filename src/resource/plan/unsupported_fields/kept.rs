@@ -113,8 +113,8 @@ pub(super) static TYPES: &[TypeEntry] = &[
     ("Tenant", "apiVersion kind metadata spec", &[STATUS]),
     (
         "TenantSpec",
-        "address awaitSecret disks image members memory nested nestedMemory nodeSelector requests secretName settings \
-         timeoutSeconds tolerations",
+        "address allowDowngrade awaitSecret cpu disks image members memory nested nestedMemory nodeSelector requests \
+         secretName settings timeoutSeconds tolerations trialSeconds",
         &[],
     ),
     (
