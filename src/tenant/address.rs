@@ -9,6 +9,7 @@ use kagero_client::client::Client;
 use kagero_client::wait::{self, Deadline, not_yet};
 use kagero_trust::ClusterSecret;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::host::Host;
@@ -61,11 +62,10 @@ impl Door {
         let deadline = Instant::now() + ADDRESS_WAIT;
         loop {
             let service = own.get(SERVICES, "address").await?.unwrap_or_default();
-            let address = text(&service["status"]["loadBalancer"]["ingress"][0]["ip"]);
-            if let Some(address) = address.parse().ok().or(former) {
+            if let Some(address) = former.or_else(|| assigned(&service)) {
                 return Ok(Self::Own(Some(address)));
             }
-            let problem = service["metadata"]["annotations"]["kagero.dev/address-problem"].as_str();
+            let problem = problem(&service);
             if problem.is_some() || Instant::now() >= deadline {
                 let problem = problem.unwrap_or("no node took one in time");
                 tracing::warn!(
@@ -78,6 +78,17 @@ impl Door {
             sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// The address that a LoadBalancer has.
+pub fn assigned(service: &Value) -> Option<IpAddr> {
+    let address = text(&service["status"]["loadBalancer"]["ingress"][0]["ip"]);
+    address.parse().ok()
+}
+
+/// Why it has none.
+pub fn problem(service: &Value) -> Option<&str> {
+    service["metadata"]["annotations"]["kagero.dev/address-problem"].as_str()
 }
 
 /// The tenant's address, if that is not just some machine's.

@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use anyhow::Context;
-
+use kagero_resource::cache::addresses::ADDRESS;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::address::Door;
 use crate::host::Host;
-use crate::objects::{Objects, SERVICES};
-use crate::record::{Name, ROLE_LABEL, Record};
-use crate::template::{MEMBER, MEMBERS_MAX, object};
+use crate::objects::{CONFIG_MAPS, Objects, SERVICES};
+use crate::record::{Member, Name, PORTS, RECORD, ROLE_LABEL, Record};
+use crate::template::{MEMBER, MEMBERS_MAX, addresses, object};
 use crate::{items, text};
 
 /// The clouds' metadata services, among them the link-local ones.
@@ -59,6 +60,8 @@ impl Port {
 }
 
 /// What the host has assigned to the Services `members` and `api`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Ports {
     pub cluster_ip: IpAddr,
     /// Has every port of the two Services, by its name.
@@ -66,8 +69,12 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// `None` if one of the Services is missing or incomplete.
+    /// Those of the record, or else of the Services. `None` if one of these is missing or incomplete.
     pub async fn read(own: &Objects<'_>, name: &Name) -> anyhow::Result<Option<Self>> {
+        let record = own.get(CONFIG_MAPS, RECORD).await?;
+        if let Some(ports) = record.as_ref().and_then(Self::recorded) {
+            return Ok(Some(ports));
+        }
         let list = own.list(SERVICES).await;
         Ok(Self::of(
             name,
@@ -75,11 +82,30 @@ impl Ports {
         ))
     }
 
+    /// Those in the record's ConfigMap, if its members have them. An earlier release may have taken new ones since.
+    pub fn recorded(config_map: &Value) -> Option<Self> {
+        let ports: Self = serde_json::from_str(text(&config_map["data"][PORTS])).ok()?;
+        let members = Record::of(config_map).ok()?.members;
+        let is_complete = [API, PEER].into_iter().all(|port| {
+            let names = (0..MEMBERS_MAX).map(|member| port.name_for(member));
+            let mut names = names.chain([port.name.to_owned()]);
+            names.all(|it| ports.node_ports.contains_key(&it))
+        });
+        let has_them = |(index, member): (usize, &Member)| {
+            let outside = format!(":{}", ports.node_ports[&PEER.name_for(index)]);
+            let inside = format!("={}", ports.inside(PEER, index));
+            let mut addresses = addresses(member).into_iter();
+            addresses.any(|it| it.ends_with(&outside) || it.ends_with(&inside))
+        };
+        let mut known = members.iter().take(MEMBERS_MAX).enumerate();
+        (is_complete && (members.is_empty() || known.any(has_them))).then_some(ports)
+    }
+
     pub fn of(name: &Name, stored: &[Value]) -> Option<Self> {
         let spec =
             |name: &str| Some(&stored.iter().find(|it| it["metadata"]["name"] == name)?["spec"]);
         let mut node_ports = BTreeMap::new();
-        for service in services(name) {
+        for service in services(name, None) {
             let ports = items(&spec(text(&service["metadata"]["name"]))?["ports"]);
             for wanted in items(&service["spec"]["ports"]) {
                 let port = ports.iter().find(|it| it["name"] == wanted["name"])?;
@@ -142,7 +168,8 @@ pub fn with_port(host: &str, like: IpAddr, port: u16) -> String {
     }
 }
 
-pub fn services(name: &Name) -> [Value; 2] {
+/// Without `known` ports, the host chooses them.
+pub fn services(name: &Name, known: Option<&Ports>) -> [Value; 2] {
     let of_member = |member| {
         [API, PEER].map(|port| {
             let name = port.name_for(member);
@@ -152,7 +179,18 @@ pub fn services(name: &Name) -> [Value; 2] {
     let ports: Vec<_> = (0..MEMBERS_MAX).flat_map(of_member).collect();
     let members = json!({"type": "NodePort", "publishNotReadyAddresses": true, "ports": ports});
     let api = json!({"type": "NodePort", "ports": shared_ports(|port| port.number)});
-    [service(name, "members", members), service(name, "api", api)]
+    let mut services = [service(name, "members", members), service(name, "api", api)];
+    if let Some(known) = known {
+        services[0]["spec"]["clusterIP"] = json!(known.cluster_ip);
+        let lists = services.iter_mut();
+        for port in lists
+            .filter_map(|it| it["spec"]["ports"].as_array_mut())
+            .flatten()
+        {
+            port["nodePort"] = json!(known.node_ports[text(&port["name"])]);
+        }
+    }
+    services
 }
 
 pub fn door_service(name: &Name, door: Door, ports: &Ports) -> Option<Value> {
@@ -169,7 +207,11 @@ pub fn door_service(name: &Name, door: Door, ports: &Ports) -> Option<Value> {
             "ports": shared_ports(|port| port.number),
         }),
     };
-    Some(service(name, "address", spec))
+    let mut service = service(name, "address", spec);
+    if let Door::Own(address) = door {
+        service["metadata"]["annotations"] = json!({ADDRESS: address});
+    }
+    Some(service)
 }
 
 fn shared_ports(number: impl Fn(Port) -> u16) -> [Value; 2] {

@@ -9,11 +9,14 @@ use serde_json::Value;
 /// A resource's group, version and plural.
 pub type Kind = [&'static str; 3];
 
+pub const BUDGETS: Kind = ["policy", "v1", "poddisruptionbudgets"];
 pub const CLAIMS: Kind = ["", "v1", "persistentvolumeclaims"];
 pub const CONFIG_MAPS: Kind = ["", "v1", "configmaps"];
+pub const DEPLOYMENTS: Kind = ["apps", "v1", "deployments"];
 pub const NAMESPACES: Kind = ["", "v1", "namespaces"];
 pub const NODES: Kind = ["", "v1", "nodes"];
 pub const PODS: Kind = ["", "v1", "pods"];
+pub const POLICIES: Kind = ["networking.k8s.io", "v1", "networkpolicies"];
 pub const PRIORITY_CLASSES: Kind = ["scheduling.k8s.io", "v1", "priorityclasses"];
 pub const QUOTAS: Kind = ["", "v1", "resourcequotas"];
 pub const SECRETS: Kind = ["", "v1", "secrets"];
@@ -33,6 +36,22 @@ const WRITER: Writer = Writer {
 pub struct Objects<'a> {
     pub api: &'a dyn Api,
     pub namespace: String,
+}
+
+/// The kind of one of a tenant's objects.
+pub fn kind_of(object: &Value) -> Kind {
+    match crate::text(&object["kind"]) {
+        "ConfigMap" => CONFIG_MAPS,
+        "Deployment" => DEPLOYMENTS,
+        "NetworkPolicy" => POLICIES,
+        "PersistentVolumeClaim" => CLAIMS,
+        "PodDisruptionBudget" => BUDGETS,
+        "PriorityClass" => PRIORITY_CLASSES,
+        "Secret" => SECRETS,
+        "Service" => SERVICES,
+        "StatefulSet" => STATEFUL_SETS,
+        other => unreachable!("the template has no {other}"),
+    }
 }
 
 fn resource([group, version, plural]: Kind) -> ResourceName {

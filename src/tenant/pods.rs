@@ -6,8 +6,8 @@ use kagero_resource::Status;
 use serde_json::Value;
 
 use crate::objects::{Objects, PODS};
-use crate::template::REVISION_LABEL;
-use crate::{is_ready, items, text};
+use crate::template::{MEMBER_LABEL, REVISION_LABEL, member_name};
+use crate::{is_deleted, is_ready, items, text};
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Waiting does not mend these.
@@ -41,6 +41,19 @@ impl Pods {
 
     pub fn is_ready(&self, template: &Value) -> bool {
         self.of(template).any(is_ready)
+    }
+
+    /// The pods of a member, whatever template they were made from.
+    pub fn of_member(&self, index: usize) -> impl Iterator<Item = &Value> {
+        let name = member_name(index);
+        let pods = self.0.iter();
+        pods.filter(move |it| it["metadata"]["labels"][MEMBER_LABEL] == name)
+    }
+
+    /// Whether one of them is ready, and stays.
+    pub fn serves(&self, index: usize) -> bool {
+        self.of_member(index)
+            .any(|it| is_ready(it) && !is_deleted(it))
     }
 
     /// The worst progress among the `count` pods that the templates shall have together.

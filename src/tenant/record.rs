@@ -20,6 +20,7 @@ use crate::address::Door;
 use crate::objects::{CONFIG_MAPS, NAMESPACES, Objects, SECRETS};
 use crate::plan::Plan;
 use crate::rollout::Rollout;
+use crate::rollout::proof::Proof;
 use crate::template::MEMBERS_MAX;
 use crate::{digest, name_of, text};
 
@@ -35,6 +36,8 @@ pub const RECORD: &str = "record";
 pub const SECRET: &str = "secret";
 /// Stands for the revision of a record that an earlier release has written.
 pub const ADOPTED: &str = "adopted";
+/// The key of the tenant's ports in the record's ConfigMap. Earlier releases leave it alone.
+pub const PORTS: &str = "ports";
 /// The key of [`Keeping`] in the record's ConfigMap.
 const KEEPING: &str = "keeping";
 
@@ -243,20 +246,6 @@ impl Record {
         let last = self.image.rsplit('/').next().unwrap_or_default();
         last.split_once(':').map_or(last, |(_, tag)| tag)
     }
-
-    /// Whether the image's tag names `release`, or an earlier one.
-    pub fn is_at_most(&self, release: &str) -> bool {
-        let numbers = |version: &str| -> Option<[u32; 3]> {
-            let parts = version
-                .trim_start_matches('v')
-                .split('-')
-                .next()?
-                .split('.');
-            let parts: Option<Vec<u32>> = parts.map(|it| it.parse().ok()).collect();
-            parts?.try_into().ok()
-        };
-        numbers(self.version()).is_some_and(|own| Some(own) <= numbers(release))
-    }
 }
 
 /// The options that [`Record`] has no fields for.
@@ -265,6 +254,9 @@ impl Record {
 pub struct Placement {
     pub requests: BTreeMap<String, String>,
     pub tolerations: Vec<Toleration>,
+    /// The members' limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<String>,
 }
 
 /// What the host's leader stores beside the record.
@@ -275,6 +267,9 @@ pub struct Keeping {
     pub applied: String,
     pub placement: Placement,
     pub rollout: Option<Rollout>,
+    /// The trial of the record's image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proof: Option<Proof>,
 }
 
 /// The content of the record's ConfigMap.

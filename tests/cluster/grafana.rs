@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::fixtures::dev::{Dev, block_on, client, until, web_manifest};
 
 /// The metrics that nodes publish; the dashboard may use no others.
-const METRICS: [&str; 28] = [
+const METRICS: [&str; 29] = [
     "apiserver_flowcontrol_rejected_requests_total",
     "apiserver_request_duration_seconds_bucket",
     "apiserver_request_total",
@@ -39,6 +39,7 @@ const METRICS: [&str; 28] = [
     "kagero_store_bytes",
     "kagero_store_keys",
     "kagero_store_revision",
+    "kagero_tenant_healthy",
     "process_cpu_seconds_total",
     "process_resident_memory_bytes",
     "up",

@@ -2,17 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use jiff::SignedDuration;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Namespace;
 use kagero_records::problems::{Object, Reason, Severity};
 use kagero_records::tenants::{KEY_PREFIX, Phase, State, TenantObject};
 use kagero_resource::ObjectKey;
+use kagero_resource::kept_tenants::has_deleted;
 
 use crate::finding::{Finding, Findings, minutes, object_of};
 use crate::words::count;
 
 const TENANT_LABEL: &str = "kagero.dev/tenant";
 const MEMBER_LABEL: &str = "kagero.dev/tenant-member";
+/// Most damage is mended within seconds.
+const DAMAGE_PATIENCE: SignedDuration = SignedDuration::from_secs(30);
 
 /// The members of one tenant.
 #[derive(Default)]
@@ -46,6 +50,27 @@ fn check_status(
         .conditions
         .first()
         .map(|it| it.last_transition_time.0);
+    if status.phase == Some(Phase::Waiting)
+        && status.members == 0
+        && has_deleted(&findings.facts.view, name)
+    {
+        let summary = format!("Tenant {name} was deleted, and waits for a decision");
+        let finding = Finding::new(object, Reason::TenantFailing, summary)
+            .cause(status.message)
+            .remedy(format!(
+                "run `kagero tenant restore {name}` to bring it back, or `kagero tenant create {name}` to begin empty"
+            ));
+        findings.add(Some(&metadata), finding.since(since));
+        return;
+    }
+    if let Some(damage) = status.damage() {
+        let summary = format!("Tenant {name} is damaged");
+        let finding = Finding::new(namespace.clone(), Reason::TenantFailing, summary)
+            .cause(&damage.message)
+            .remedy("remove that cause; the host then mends the tenant by itself")
+            .since(Some(damage.last_transition_time.0));
+        findings.add(Some(&metadata), finding.patience(DAMAGE_PATIENCE));
+    }
     if status.phase == Some(Phase::Failed) && !status.message.is_empty() {
         let finding = Finding::new(
             object.clone(),
@@ -69,7 +94,7 @@ fn check_status(
         State::BackupsFail => (Reason::TenantFailing, "has no new backups"),
     };
     // The pods tell more.
-    if findings.find(&namespace, reason).is_none() {
+    if reason == Reason::TenantFailing || findings.find(&namespace, reason).is_none() {
         let finding = Finding::new(object, reason, format!("Tenant {name} {what}"))
             .cause(health.detail)
             .remedy(format!(

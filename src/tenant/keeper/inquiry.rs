@@ -36,6 +36,8 @@ pub(super) struct Inquiry {
     servers: Vec<String>,
     /// Each failure turns to the next server.
     failures: Cell<usize>,
+    /// Whether the tenant has ever accepted credentials of its secret.
+    pub has_answered: bool,
 }
 
 impl Inquiry {
@@ -108,6 +110,7 @@ impl Inquiry {
                 .ok()
                 .and_then(|it| serde_json::from_value(it.clone()).ok())
             {
+                self.has_answered = true;
                 let overview = client.get(problems::PATH).await.ok();
                 return health::of(
                     &status,

@@ -2,18 +2,29 @@
 //!
 //! All that must outlive a leader is in the record's ConfigMap. The status only reports.
 
+mod disks;
+mod exact;
+mod memory;
+mod mending;
+#[cfg(test)]
+mod tests;
+
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kagero_apply::Api;
 use kagero_io::clock::{Clock, SystemClock};
+use kagero_records::tenants::conditions::{INTACT, READY};
 use kagero_records::tenants::{ATTEMPT, Phase, Spec, State, TenantStatus};
 use kagero_resource::request::time::whole_second;
 use kagero_resource::{PatchType, Verb};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use self::exact::Exact;
+pub(super) use self::exact::Need;
+use self::memory::Memory;
 use super::ending::{Life, Living};
 use super::inquiry::Inquiry;
 use super::{Board, RETRY_INTERVAL};
@@ -37,8 +48,10 @@ pub(super) struct Tending<'a> {
     pub board: &'a Board,
     pub program: &'a dyn Program,
     pub inquiry: Inquiry,
-    /// What this leader has last applied. The one before may have written only the record.
-    pub applied: Option<Stored>,
+    pub memory: Memory,
+    pub exact: Exact,
+    /// When the replacement of a lost member has last failed, and why.
+    failed_replacement: Option<(Instant, String)>,
     /// Since when the present step waits, and how far it has come.
     pub waiting: Option<(Instant, u8)>,
     /// What it has last tried to begin, and when.
@@ -54,6 +67,8 @@ pub(super) struct Seen {
     pub stored: Option<Stored>,
     pub pods: Pods,
     pub status: TenantStatus,
+    /// What is not as it should be, and why it is not mended.
+    pub damage: Vec<String>,
     /// The Tenant, with the status that it has.
     pub object: Value,
 }
@@ -75,7 +90,9 @@ impl<'a> Tending<'a> {
             board,
             program,
             inquiry: Inquiry::default(),
-            applied: None,
+            memory: Memory::default(),
+            exact: Exact::default(),
+            failed_replacement: None,
             waiting: None,
             begun: None,
             asked: None,
@@ -112,6 +129,7 @@ impl<'a> Tending<'a> {
             stored: None,
             pods: Pods(Vec::new()),
             status: tenant.status,
+            damage: Vec::new(),
             object,
         };
         let rest = match Box::pin(self.reconcile(&mut seen, wish.clone())).await {
@@ -124,14 +142,20 @@ impl<'a> Tending<'a> {
         };
         let rest = rest.min(self.observe(&mut seen).await?);
         self.report(&mut seen).await?;
-        Ok(Some(rest))
+        Ok(Some(if seen.damage.is_empty() {
+            rest
+        } else {
+            rest.min(WORRIED_INTERVAL)
+        }))
     }
 
     async fn reconcile(&mut self, seen: &mut Seen, mut wish: Wish) -> anyhow::Result<Duration> {
+        self.mend_namespace(seen).await?;
         if !Box::pin(self.settle_in(seen, &wish)).await? {
             return Ok(IDLE_INTERVAL);
         }
-        seen.stored = Stored::read(&self.own).await?;
+        let record = self.own.get(CONFIG_MAPS, RECORD).await?;
+        seen.stored = self.memory.recall_record(record.as_ref())?;
         ensure!(
             seen.stored.is_some() || seen.status.image.is_empty(),
             "its ConfigMap {RECORD} is gone: restore it from the host's backup, or delete the tenant"
@@ -153,7 +177,17 @@ impl<'a> Tending<'a> {
             )
             .await?;
         }
-        let begun = Box::pin(self.begin_if_due(seen, &mut wish)).await;
+        self.mend(seen).await?;
+        // Only a new wish displaces the replacement of a lost member.
+        let begun = if is_old_wish && seen.is_replacing() {
+            Ok(())
+        } else {
+            Box::pin(self.begin_if_due(seen, &mut wish)).await
+        };
+        Box::pin(self.replace_if_lost(seen)).await?;
+        if seen.is_replacing() {
+            return self.step_replacement(seen).await;
+        }
         if seen.stored.as_ref().is_none_or(|it| it.rollout().is_none()) {
             return begun.map(|()| IDLE_INTERVAL);
         }
@@ -188,6 +222,7 @@ impl<'a> Tending<'a> {
     ) -> anyhow::Result<Spec> {
         if let Some(Keeping { placement, .. }) = stored.keeping.clone() {
             (spec.requests, spec.tolerations) = (placement.requests, placement.tolerations);
+            spec.cpu = placement.cpu;
         }
         let mut spec = resolve::adopt(
             spec,
@@ -236,11 +271,12 @@ impl<'a> Tending<'a> {
     }
 
     /// Stores `keeping` beside the record, and touches nothing else.
-    pub async fn note(&self, stored: &mut Stored, keeping: Keeping) -> anyhow::Result<()> {
+    pub async fn note(&mut self, stored: &mut Stored, keeping: Keeping) -> anyhow::Result<()> {
         stored.keeping = Some(keeping);
         self.own
             .merge(CONFIG_MAPS, RECORD, json!({"data": stored.to_data()}))
             .await?;
+        self.memory.stored = Some(stored.clone());
         Ok(())
     }
 
@@ -309,10 +345,8 @@ impl<'a> Tending<'a> {
         if status.phase != Some(Phase::Changing) {
             status.step.clear();
         }
-        status.conditions = vec![readiness(
-            status,
-            whole_second(SystemClock::new().wall_time()),
-        )];
+        let now = whole_second(SystemClock::new().wall_time());
+        status.conditions = conditions(status, &seen.damage, now);
         self.board.post(self.name.as_str(), Some(&*status));
         let former: TenantStatus =
             serde_json::from_value(seen.object["status"].clone()).unwrap_or_default();
@@ -356,24 +390,37 @@ pub(super) fn is_temporary(error: &anyhow::Error) -> bool {
             .is_some_and(|it| matches!(it.code, 409 | 429 | 500..))
 }
 
-fn readiness(status: &TenantStatus, now: jiff::Timestamp) -> Condition {
+fn conditions(status: &TenantStatus, damage: &[String], now: jiff::Timestamp) -> Vec<Condition> {
     let health = status.health.clone().unwrap_or_default();
-    let (reason, message) = match status.phase {
-        Some(Phase::Applied) => (format!("{:?}", health.state), health.detail),
-        phase => (
+    let is_well = health.state == State::Ready;
+    let damaged = (!damage.is_empty()).then(|| ("Damaged".to_owned(), damage.join("; ")));
+    let objection = match (status.phase, &damaged) {
+        (Some(Phase::Applied), Some(damaged)) => Some(damaged.clone()),
+        (Some(Phase::Applied), None) if !is_well => {
+            Some((format!("{:?}", health.state), health.detail))
+        }
+        (Some(Phase::Applied), None) => {
+            (!status.on_trial.is_empty()).then(|| ("OnTrial".to_owned(), status.message.clone()))
+        }
+        (phase, _) => Some((
             format!("{:?}", phase.unwrap_or(Phase::Creating)),
             String::new(),
-        ),
+        )),
     };
-    let is_ready = status.phase == Some(Phase::Applied) && health.state == State::Ready;
-    let text = if is_ready { "True" } else { "False" };
-    let former = status.conditions.first().filter(|it| it.status == text);
-    Condition {
-        type_: "Ready".to_owned(),
-        status: text.to_owned(),
-        reason,
-        message,
-        observed_generation: Some(status.observed_generation),
-        last_transition_time: former.map_or(Time(now), |it| it.last_transition_time.clone()),
-    }
+    let condition = |name: &str, objection: Option<(String, String)>| {
+        let text = if objection.is_none() { "True" } else { "False" };
+        let (reason, message) = objection.unwrap_or_else(|| (name.to_owned(), String::new()));
+        let former = status.condition(name).filter(|it| it.status == text);
+        Condition {
+            type_: name.to_owned(),
+            status: text.to_owned(),
+            reason,
+            message,
+            observed_generation: Some(status.observed_generation),
+            last_transition_time: former.map_or(Time(now), |it| it.last_transition_time.clone()),
+        }
+    };
+    let mut conditions = vec![condition(READY, objection)];
+    conditions.extend(damaged.map(|it| condition(INTACT, Some(it))));
+    conditions
 }

@@ -1,0 +1,287 @@
+//! Mends a tenant in a store whose only controller gives each Deployment a ready pod. No pod has an address to ask.
+
+use std::cell::RefCell;
+
+use async_trait::async_trait;
+use kagero_apply::{InProcess, Member};
+use kagero_client::push::Package;
+use kagero_resource::world::World;
+use kagero_resource::{PlanInputs, PodSecurity, Reply, Request, Status, plan};
+use kagero_trust::ClusterSecret;
+use serde_json::Map;
+
+use super::*;
+
+const TENANT: &str = "tenants.kagero.dev//shop";
+const POLICY: &str = "networkpolicies.networking.k8s.io/tenant-shop/tenant";
+const SECRET: &str = "secrets/tenant-shop/secret";
+const DEPLOYMENTS: &str = "deployments.apps/tenant-shop/";
+
+struct Host(RefCell<World>);
+
+#[async_trait(?Send)]
+impl Member for Host {
+    async fn view(&self) -> Result<kagero_store::View, Status> {
+        Ok(self.0.borrow().view())
+    }
+
+    async fn submit(&self, request: Request) -> Result<Reply, Status> {
+        let world = &mut *self.0.borrow_mut();
+        let view = world.view();
+        let mut inputs = PlanInputs {
+            now: world.now,
+            entropy: &mut world.entropy,
+            pod_security: PodSecurity::default(),
+        };
+        let planned = plan(&view, &request, &mut inputs)?;
+        for transaction in planned.transactions {
+            world.apply(transaction.operations);
+        }
+        Ok(planned.reply.finish(world.view().revision()))
+    }
+}
+
+struct Site {
+    api: InProcess<Host>,
+    board: Board,
+}
+
+impl Program for Site {
+    fn package(&self) -> anyhow::Result<Package> {
+        anyhow::bail!("the keeper pushes no image")
+    }
+
+    fn check_settings(&self, _: &Map<String, Value>) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+impl Site {
+    fn new() -> Self {
+        let mut world = World::new();
+        for number in 1..=3 {
+            world.create("nodes", json!({"metadata": {"name": format!("n{number}")}}));
+            let status = json!({
+                "addresses": [{"type": "InternalIP", "address": format!("192.0.2.{number}")}],
+                "conditions": [{"type": "Ready", "status": "True"}],
+            });
+            world.merge(&format!("nodes//n{number}"), json!({"status": status}));
+        }
+        let spec = json!({"image": "kagero:1", "members": 3});
+        let tenant = json!({"metadata": {"name": "shop"}, "spec": spec});
+        world.create("tenants.kagero.dev", tenant);
+        Self {
+            api: InProcess(Host(RefCell::new(world))),
+            board: Board::default(),
+        }
+    }
+
+    fn leader(&self) -> Tending<'_> {
+        Tending::new(&self.api, &self.board, self, "shop".parse().unwrap())
+    }
+
+    async fn found(&self) -> Tending<'_> {
+        let mut leader = self.leader();
+        for _ in 0..5 {
+            leader.try_pass().await.unwrap();
+            self.run_pods();
+        }
+        let status = self.status();
+        assert_eq!(status.phase, Some(Phase::Applied), "{status:?}");
+        leader
+    }
+
+    fn world(&self) -> std::cell::RefMut<'_, World> {
+        self.api.0.0.borrow_mut()
+    }
+
+    fn get(&self, key: &str) -> Value {
+        self.world().get(key).unwrap_or_default()
+    }
+
+    fn keys(&self, prefix: &str) -> Vec<String> {
+        let view = self.world().view();
+        view.range(prefix).map(|it| it.0.to_owned()).collect()
+    }
+
+    fn status(&self) -> TenantStatus {
+        serde_json::from_value(self.get(TENANT)["status"].clone()).unwrap()
+    }
+
+    fn damage(&self) -> String {
+        let damage = self.status().damage().cloned();
+        damage.map(|it| it.message).unwrap_or_default()
+    }
+
+    /// The objects in its namespace, without what differs in a namesake.
+    fn objects(&self) -> Vec<(String, Value)> {
+        let is_own = |key: &String| key.contains("/tenant-shop/") && !key.starts_with("pods/");
+        let keys = self.keys("").into_iter().filter(is_own);
+        keys.chain(self.keys("priorityclasses.scheduling.k8s.io//kagero"))
+            .map(|key| {
+                let mut object = self.get(&key);
+                object["metadata"] = object["metadata"]["labels"].take();
+                object["status"].take();
+                (key, object)
+            })
+            .collect()
+    }
+
+    fn run_pods(&self) {
+        for key in self.keys(DEPLOYMENTS) {
+            let (deployment, name) = (self.get(&key), &key[DEPLOYMENTS.len()..]);
+            let mut pod = deployment["spec"]["template"].clone();
+            pod["metadata"]["name"] = json!(name);
+            pod["status"] = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+            let generation = &deployment["metadata"]["generation"];
+            let status = json!({"observedGeneration": generation, "replicas": 1, "updatedReplicas": 1, "readyReplicas": 1});
+            let mut world = self.world();
+            world.merge(&key, json!({"status": status}));
+            world.apply(vec![kagero_store::Operation::Put {
+                key: format!("pods/tenant-shop/{name}"),
+                value: kagero_resource::plan::codec::encode(&pod),
+            }]);
+        }
+    }
+
+    fn edited_members(&self) -> usize {
+        let is_edited =
+            |key: &&String| self.get(key)["spec"]["template"]["spec"]["hostname"].is_string();
+        self.keys(DEPLOYMENTS).iter().filter(is_edited).count()
+    }
+}
+
+#[tokio::test]
+async fn each_deleted_object_comes_back_and_a_sound_tenant_costs_no_write() {
+    let site = Site::new();
+    site.found().await;
+    let (objects, revision) = (site.objects(), site.world().view().revision());
+    let mut leader = site.leader();
+    leader.try_pass().await.unwrap();
+    assert_eq!(site.world().view().revision(), revision);
+
+    // Claims need their volumes, which the stories have.
+    let others = objects.iter().filter(|it| !it.0.contains("claims/"));
+    assert_eq!(others.clone().count(), 11);
+    for (key, _) in others {
+        site.world().delete(key, "Background");
+        leader.try_pass().await.unwrap();
+        assert_eq!(site.objects(), objects, "{key}");
+        assert_eq!(site.damage(), "", "{key}");
+    }
+}
+
+#[tokio::test]
+async fn what_was_added_goes_but_other_people_s_labels_and_restarts_stay() {
+    let site = Site::new();
+    let mut leader = site.found().await;
+    let (objects, member) = (site.objects(), format!("{DEPLOYMENTS}member-1"));
+    let port = json!({"name": "other", "port": 1, "nodePort": 32_767});
+    for (key, patch) in [
+        (POLICY, json!({"spec": {"ingress": [{}]}})),
+        (&member, json!({"spec": {"replicas": 0, "paused": true}})),
+        (
+            "services/tenant-shop/api",
+            json!({"spec": {"ports": [port], "selector": {"a": "b"}}}),
+        ),
+        (
+            "configmaps/tenant-shop/record",
+            json!({"data": {"init": "true", "record": "{}", "a": "b"}}),
+        ),
+        (SECRET, json!({"stringData": {"secret": "none", "a": "b"}})),
+        (
+            "namespaces//tenant-shop",
+            json!({"metadata": {"labels": null}}),
+        ),
+    ] {
+        site.world().patch(key, patch);
+        leader.try_pass().await.unwrap();
+        assert_eq!(site.objects(), objects, "{key}");
+        assert_eq!(site.status().phase, Some(Phase::Applied), "{key}");
+    }
+
+    let annotations = json!({"kubectl.kubernetes.io/restartedAt": "today"});
+    let patch = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"template": {"metadata": {"annotations": annotations}}}});
+    site.world().patch(&member, patch);
+    let restarted = site.get(&member);
+    leader.try_pass().await.unwrap();
+    assert_eq!(site.get(&member), restarted);
+}
+
+#[tokio::test]
+async fn edited_members_that_serve_are_set_right_one_at_a_time() {
+    let site = Site::new();
+    let mut leader = site.found().await;
+    for key in site.keys(DEPLOYMENTS) {
+        let patch = json!({"spec": {"template": {"spec": {"hostname": "other"}}}});
+        site.world().patch(&key, patch);
+    }
+    for left in [2, 1, 0] {
+        site.run_pods();
+        leader.try_pass().await.unwrap();
+        site.leader().try_pass().await.unwrap();
+        assert_eq!(site.edited_members(), left);
+        assert_eq!(site.damage().contains("must be ready first"), left > 0);
+    }
+}
+
+#[tokio::test]
+async fn a_taken_port_is_damage_and_holds_up_nothing_else() {
+    let site = Site::new();
+    let mut leader = site.found().await;
+    let (objects, key) = (site.objects(), "services/tenant-shop/api");
+    let spec = json!({"type": "NodePort", "ports": site.get(key)["spec"]["ports"]});
+    for key in [key, POLICY] {
+        site.world().delete(key, "Background");
+    }
+    let thief = json!({"metadata": {"name": "thief", "namespace": "default"}, "spec": spec});
+    site.world().create("services", thief);
+    leader.try_pass().await.unwrap();
+    assert!(site.damage().contains("Service api"), "{}", site.damage());
+    assert_eq!(site.status().conditions[0].reason, "Damaged");
+    assert!(site.get(POLICY).is_object());
+
+    site.world().delete("services/default/thief", "Background");
+    leader.try_pass().await.unwrap();
+    assert_eq!((site.objects(), site.damage()), (objects, String::new()));
+}
+
+#[tokio::test]
+async fn a_secret_may_be_rotated_but_not_exchanged() {
+    let site = Site::new();
+    let mut leader = site.found().await;
+    leader.inquiry.has_answered = true;
+    let read = async |leader: &Tending<'_>| {
+        let data = crate::record::secret_data(&leader.own, "secret").await;
+        data.unwrap().unwrap()["secret"].clone()
+    };
+    let old = read(&leader).await;
+    let new = ClusterSecret::generate(std::array::from_fn(|index| index as u8 * 7)) + "\n";
+    let both = new.clone() + &old;
+    for (written, expected) in [(&new, &old), (&both, &both), (&new, &new), (&old, &new)] {
+        let patch = json!({"stringData": {"secret": written}});
+        site.world().patch(SECRET, patch);
+        leader.try_pass().await.unwrap();
+        assert_eq!(read(&leader).await, *expected);
+    }
+}
+
+#[tokio::test]
+async fn two_lost_disks_are_not_made_empty() {
+    let site = Site::new();
+    let mut leader = site.found().await;
+    for member in ["member-1", "member-2"] {
+        let mut world = site.world();
+        world.remove(&format!("pods/tenant-shop/{member}"));
+        world.remove(&format!(
+            "persistentvolumeclaims/tenant-shop/{member}-disk-1"
+        ));
+    }
+    leader.try_pass().await.unwrap();
+    assert_eq!(site.keys("persistentvolumeclaims/").len(), 1);
+    assert!(
+        site.damage().contains("--replace member-2"),
+        "{}",
+        site.damage()
+    );
+}
