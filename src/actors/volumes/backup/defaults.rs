@@ -26,7 +26,7 @@ use crate::folders::state::key_of;
 const CLAIMS_PREFIX: &str = "persistentvolumeclaims/";
 /// The label of the disks of a tenant's members and nested nodes. A tenant has backups of its own, and a new one of its
 /// name must not wait for these disks.
-const TENANT_ROLE: &str = "kagero.dev/tenant-role";
+pub(super) const TENANT_ROLE: &str = "kagero.dev/tenant-role";
 /// The pause after a failed write, for example into a full state.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 

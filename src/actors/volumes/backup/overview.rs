@@ -2,11 +2,13 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_records::backup_tasks::ClaimData;
 use kagero_records::claim_backups::{ClaimBackups, interval_of};
 use kagero_store::View;
 
 use super::risks::saved_until;
+use super::defaults::TENANT_ROLE;
 use super::schedule::Schedule;
 use super::source::{Source, decide};
 use crate::folders::state::key_of;
@@ -19,6 +21,7 @@ pub fn claims(view: &View, now: Timestamp) -> Vec<ClaimData> {
         let record = ClaimBackups::of(view, &key);
         let source = decide(view, &claim, &record);
         let (waiting, interval) = (source.explain(), interval_of(meta));
+        let waiting = explain_for_member(meta, &source).or(waiting);
         if meta.deletion_timestamp.is_some() || waiting.is_none() && interval.is_none() {
             return None;
         }
@@ -39,4 +42,23 @@ pub fn claims(view: &View, now: Timestamp) -> Vec<ClaimData> {
     stored
         .filter_map(|(_, stored)| describe(&stored.value))
         .collect()
+}
+
+/// A tenant's member has no backups on the host, and takes its state from the other members.
+fn explain_for_member(claim: &ObjectMeta, source: &Source) -> Option<String> {
+    let labels = claim.labels.as_ref()?;
+    labels.get(TENANT_ROLE).filter(|it| *it == "member")?;
+    let tenant = labels.get("kagero.dev/tenant")?;
+    let (member, _) = claim.name.as_ref()?.split_once("-disk-")?;
+    let remedy = format!(
+        "the host replaces {member} while the other members serve; otherwise see `kagero tenant set {tenant} --replace {member}`"
+    );
+    match source {
+        Source::Silent(node) => Some(format!(
+            "its data is on node {node}, which is not ready. Start that machine. If it is gone for good: `kubectl delete \
+             node {node}`, and {remedy}"
+        )),
+        Source::Lost { why, backup: None } => Some(format!("{why}, so {remedy}")),
+        _ => None,
+    }
 }
