@@ -1,10 +1,10 @@
 //! [`Keeper`]: the host's leader makes each tenant what its Tenant says.
 //!
-//! Each tenant has a task, which `tending` describes. Without tenants there is none, and no timer.
+//! Each tenant has a task, which `tending` describes, until it is forgotten. Without tenants there is none, and no timer.
 
 pub(crate) mod beginning;
 mod board;
-mod ending;
+pub(crate) mod ending;
 mod inquiry;
 mod stepping;
 mod tending;
@@ -19,14 +19,27 @@ use futures::stream::FuturesUnordered;
 use kagero_apply::Api;
 use kagero_apply::duty::{Changes, Duty};
 use kagero_records::tenants::KEY_PREFIX;
+use kagero_resource::kept_tenants;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use self::board::Board;
 use self::tending::Tending;
-use crate::Program;
 use crate::record::{NAMESPACE_PREFIX, Name};
+use crate::{Program, kept, name_of};
 
+/// The kinds of the objects in a tenant's namespace, as the store's keys name them.
+const WATCHED: [&str; 9] = [
+    "configmaps",
+    "deployments.apps",
+    "networkpolicies.networking.k8s.io",
+    "persistentvolumeclaims",
+    "poddisruptionbudgets.policy",
+    "pods",
+    "secrets",
+    "services",
+    "statefulsets.apps",
+];
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Changes that come together are seen together.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -43,9 +56,12 @@ impl Duty for Keeper {
         if let Some(name) = key.strip_prefix(KEY_PREFIX) {
             return Some(name);
         }
+        if let Some(name) = key.strip_prefix(kept_tenants::KEY_PREFIX) {
+            return Some(name);
+        }
         let namespace = match key.split_once('/')? {
             ("namespaces", rest) => rest.strip_prefix('/')?,
-            ("configmaps" | "pods" | "secrets" | "services", rest) => rest.split_once('/')?.0,
+            (kind, rest) if WATCHED.contains(&kind) => rest.split_once('/')?.0,
             _ => return None,
         };
         namespace.strip_prefix(NAMESPACE_PREFIX)
@@ -54,7 +70,7 @@ impl Duty for Keeper {
     async fn run(&self, api: &dyn Api, changes: &Changes) {
         let board = Board::default();
         let mut changed = loop {
-            match board.fill(api).await {
+            match first_names(api, &board).await {
                 Ok(names) => break names,
                 Err(error) => tracing::warn!("cannot read the tenants: {error:#}"),
             }
@@ -90,7 +106,15 @@ impl Duty for Keeper {
     }
 }
 
-/// Returns once there is no such tenant.
+/// The tenants that live, and those that can return.
+async fn first_names(api: &dyn Api, board: &Board) -> anyhow::Result<Vec<String>> {
+    let mut names = board.fill(api).await?;
+    let markers = kept::list(api).await?;
+    names.extend(markers.iter().map(|it| name_of(it).to_owned()));
+    Ok(names)
+}
+
+/// Returns once there is no such tenant, and none can return.
 async fn tend(
     api: &dyn Api,
     board: &Board,

@@ -3,6 +3,7 @@
 //! A command turns its `options` into a Tenant's spec, and places an `order`. On the host's leader, the `keeper` does the
 //! rest: it has the spec `resolve`d into a `record` and a `plan`, and applies the `template` and the `network`. `rollout`,
 //! `turns`, `fit` and `health` are its pure decisions. `src/docs/tenants.md` says why a change is safe.
+//! What is `kept` of a deleted tenant lets `restore` bring it back.
 
 mod add_ons;
 mod address;
@@ -13,6 +14,7 @@ mod fit;
 mod health;
 mod host;
 mod keeper;
+mod kept;
 mod list;
 mod network;
 mod objects;
@@ -22,6 +24,7 @@ mod plan;
 mod pods;
 mod record;
 mod resolve;
+mod restore;
 mod rollout;
 mod template;
 #[cfg(test)]
@@ -39,6 +42,8 @@ pub use self::keeper::Keeper;
 
 /// How long one step of a change may take.
 const TIMEOUT_SECONDS_DEFAULT: u32 = 120;
+/// Keeps a Tenant until its namespace is gone.
+const FINALIZER: &str = "kagero.dev/tenant";
 
 /// The end of `--help`.
 pub const EXAMPLES: &str = "Examples:
@@ -48,7 +53,8 @@ pub const EXAMPLES: &str = "Examples:
   kagero tenant set shop --memory 2Gi
   kagero tenant upgrade shop                     to the host's version
   kagero tenant image                            prints an image of the host's program, for Tenants in Git
-  kagero tenant delete ci";
+  kagero tenant delete ci --forget
+  kagero tenant restore shop                     after a deletion by mistake";
 
 /// What the commands need of the program that runs them.
 pub trait Program {
@@ -89,8 +95,12 @@ enum TenantCommand {
     List(list::ListArgs),
     /// Give a tenant the host's version, one member at a time
     Upgrade(create::UpgradeArgs),
-    /// Delete a tenant with its state and its secret
+    /// Delete a tenant. The host keeps its disks and its secret for 30 days
     Delete(delete::DeleteArgs),
+    /// Bring a deleted tenant back, with its objects, its address and its kubeconfigs
+    Restore(restore::RestoreArgs),
+    /// Erase the disks and the secret of a deleted tenant for good
+    Forget(delete::ForgetArgs),
 }
 
 impl TenantArgs {
@@ -103,7 +113,10 @@ impl TenantArgs {
             _ => self.cluster.client_for_change().await?,
         };
         match self.command {
-            TenantCommand::Create(create) => Box::pin(create.execute(&client, program)).await,
+            TenantCommand::Create(create) => {
+                delete::warn_of_namesakes(&client, &create.target.name).await;
+                Box::pin(create.execute(&client, program)).await
+            }
             TenantCommand::Set(set) => Box::pin(set.execute(&client, program)).await,
             TenantCommand::Token(token) => token.execute(&client).await,
             TenantCommand::Kubeconfig(kubeconfig) => Box::pin(kubeconfig.execute(&client)).await,
@@ -113,6 +126,8 @@ impl TenantArgs {
             TenantCommand::List(list) => list.execute(&client).await,
             TenantCommand::Upgrade(upgrade) => Box::pin(upgrade.execute(&client)).await,
             TenantCommand::Delete(delete) => Box::pin(delete.execute(&client)).await,
+            TenantCommand::Restore(restore) => Box::pin(restore.execute(&client)).await,
+            TenantCommand::Forget(forget) => Box::pin(forget.execute(&client)).await,
         }
     }
 }
@@ -129,6 +144,11 @@ fn name_of(object: &Value) -> &str {
 
 fn is_deleted(object: &Value) -> bool {
     !object["metadata"]["deletionTimestamp"].is_null()
+}
+
+fn has_finalizer(object: &Value) -> bool {
+    let mut finalizers = items(&object["metadata"]["finalizers"]).iter();
+    finalizers.any(|it| it == FINALIZER)
 }
 
 /// A short name for this content.

@@ -15,13 +15,54 @@ use serde_json::Value;
 use crate::pods::Pods;
 use crate::record::{NAMESPACE_PREFIX, RECORD, ROLE_LABEL, Record, TENANT_LABEL, found};
 use crate::template::{MEMBER, member_name};
-use crate::{is_deleted, items, name_of, text};
+use crate::{is_deleted, items, kept, name_of, text};
 
 #[derive(Args, Debug)]
 pub struct ListArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: OutputFormat,
+    /// List only the deleted tenants that can return
+    #[arg(long)]
+    deleted: bool,
+}
+
+#[derive(Serialize)]
+struct DeletedRow {
+    name: String,
+    id: String,
+    deleted: Option<jiff::Timestamp>,
+    until: Option<jiff::Timestamp>,
+    address: String,
+    snapshots: Option<String>,
+}
+
+async fn deleted_rows(client: &Client) -> anyhow::Result<Vec<DeletedRow>> {
+    let all = kept::all_deleted(client).await?.into_iter();
+    let rows = all.map(|(name, id, marker)| DeletedRow {
+        name,
+        id,
+        deleted: marker.deleted(),
+        until: marker.until(),
+        address: marker.address,
+        snapshots: marker.snapshots,
+    });
+    Ok(rows.collect())
+}
+
+fn render_deleted(rows: Vec<DeletedRow>) -> String {
+    let mut table = table(&["DELETED", "ID", "SINCE", "KEPT UNTIL", "ADDRESS", "BACKUPS"]);
+    for row in rows {
+        table.add_row([
+            row.name,
+            row.id,
+            kept::date(row.deleted),
+            kept::date(row.until),
+            row.address,
+            row.snapshots.unwrap_or_else(|| "none".into()),
+        ]);
+    }
+    table.trim_fmt()
 }
 
 #[derive(Serialize)]
@@ -38,12 +79,22 @@ pub struct Row {
     phase: Option<Phase>,
     step: String,
     message: String,
+    damage: String,
     warnings: Vec<String>,
     health: Option<Health>,
 }
 
 impl ListArgs {
     pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
+        if self.deleted {
+            let rows = deleted_rows(client).await?;
+            let output = match self.output {
+                OutputFormat::Json => serde_json::to_string_pretty(&rows)?,
+                OutputFormat::Table => render_deleted(rows),
+            };
+            print(output + "\n");
+            return Ok(());
+        }
         let paths = [
             format!("/api/v1/namespaces?labelSelector={TENANT_LABEL}"),
             format!("/api/v1/pods?labelSelector={ROLE_LABEL}%3D{MEMBER}"),
@@ -106,7 +157,15 @@ impl ListArgs {
         }
         let output = match self.output {
             OutputFormat::Json => serde_json::to_string_pretty(&rows)?,
-            OutputFormat::Table => render(rows),
+            OutputFormat::Table => match deleted_rows(client).await {
+                Ok(deleted) if deleted.is_empty() => render(rows),
+                Ok(deleted) => format!("{}\n\n{}", render(rows), render_deleted(deleted)),
+                Err(error) => {
+                    let (what, remedy) = ("deleted tenants are not listed", "Mend the cause");
+                    outcome.undone(what, error, remedy);
+                    render(rows)
+                }
+            },
         };
         print(output + "\n");
         outcome.finish()
@@ -125,8 +184,11 @@ impl Row {
         let down = (0..members.len()).filter(|index| !pods.is_ready(&members[*index].pod));
         let down: Vec<_> = down.map(member_name).collect();
         let trouble = told.health.as_ref().filter(|it| it.state != State::Ready);
+        let damage = told.damage().map(|it| it.message.clone());
         let status = if is_deleted {
             "deleting".into()
+        } else if !record.is_founded && told.phase == Some(Phase::Waiting) {
+            "waits".into()
         } else if !record.is_founded {
             "unfinished".into()
         } else if members
@@ -138,6 +200,8 @@ impl Row {
             "changing".into()
         } else if !down.is_empty() {
             format!("{} down", down.join(","))
+        } else if damage.is_some() {
+            "damaged".into()
         } else if let Some(health) = trouble {
             health
                 .detail
@@ -149,6 +213,7 @@ impl Row {
             match told.phase {
                 Some(Phase::Failed) => "change failed",
                 Some(Phase::Waiting) => "change waits",
+                _ if !told.on_trial.is_empty() => "on trial",
                 _ => "ready",
             }
             .into()
@@ -166,6 +231,7 @@ impl Row {
             phase: told.phase,
             step: told.step,
             message: told.message,
+            damage: damage.unwrap_or_default(),
             warnings: told.warnings,
             health: told.health,
         }
@@ -180,7 +246,7 @@ fn render(rows: Vec<Row>) -> String {
     let mut notes = Vec::new();
     for row in rows {
         let health = row.health.unwrap_or_default();
-        let told = [&row.step, &row.message]
+        let told = [&row.step, &row.message, &row.damage]
             .into_iter()
             .chain(&row.warnings)
             .chain(&health.problems);

@@ -91,6 +91,7 @@ const TABLE: &[Row] = &[
         Run("bank --image kagero.internal/a/none:3", "after 1 s (--timeout)"),
     ]),
     ("tenant delete", Tenants, [Run("shop --yes", FORBIDDEN), Run("shpo --yes", NO_TENANT), Run("shop --yes", "still being deleted")]),
+    ("tenant restore", Tenants, [Run("shop", FORBIDDEN), Run("shpo", "no deleted tenant shpo"), Run("shop", "still being deleted")]),
     ("gate", Node, [Run("n1", FORBIDDEN), Run("n9", "no node \"n9\""), Run("n1", "budget")]),
     ("revoke", Node, [Run("user/ann", FORBIDDEN), Run("user/nan", "nan"), Run("user/ann", WAITED)]),
     ("notify", Node, [Run("", FORBIDDEN), NO_NAME, Run("", WAITED)]),

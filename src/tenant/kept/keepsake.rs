@@ -1,0 +1,289 @@
+//! [`Keepsake`]: all that a tenant needs to return. The leader keeps it up to date while the tenant lives.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context;
+use kagero_protocol::push::namespace_of;
+use kagero_records::tenants::ATTEMPT;
+use kagero_resource::Verb;
+use kagero_resource::kept_tenants::{LABEL, Marker, NAMESPACE};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{Shelf, images, new_id, uid};
+use crate::network::{self, Ports};
+use crate::objects::{CLAIMS, CONFIG_MAPS, NAMESPACES, POLICIES, SECRETS, SERVICES};
+use crate::record::{RECORD, ROLE_LABEL, SECRET, Stored, secret_data};
+use crate::template::claim_name;
+use crate::{digest, is_deleted, items, name_of, text};
+
+/// The key of a [`Keepsake`] in its Secret.
+const KEY: &str = "objects";
+
+/// Objects without what the host has added to them. Each Secret has a copy of its own, because it may fill one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Keepsake {
+    pub tenant: Value,
+    pub namespace: Value,
+    pub record: Value,
+    pub services: Vec<Value>,
+    /// A second policy may open the way to its object store.
+    pub policies: Vec<Value>,
+    pub claims: Vec<Value>,
+    /// The ConfigMaps of its pushed images.
+    pub images: Vec<Value>,
+    /// The Secrets, without their data.
+    pub secrets: Vec<Value>,
+}
+
+/// An object as its writer would create it. The items of a list may lack their `kind`.
+fn bare(object: &Value, kind: &str) -> Value {
+    let (version, kind) = kind.rsplit_once('/').expect("each caller names a version");
+    let mut bare = json!({"apiVersion": version, "kind": kind});
+    for field in ["name", "labels", "annotations"] {
+        if let Some(value) = object["metadata"].get(field) {
+            bare["metadata"][field] = value.clone();
+        }
+    }
+    let has_data = kind != "Secret";
+    for field in ["spec", "type", "immutable"]
+        .into_iter()
+        .chain(has_data.then_some("data"))
+    {
+        if let Some(value) = object.get(field) {
+            bare[field] = value.clone();
+        }
+    }
+    bare
+}
+
+/// Removes a member of an object, if both exist.
+pub fn remove(object: Option<&mut Value>, key: &str) {
+    if let Some(members) = object.and_then(Value::as_object_mut) {
+        members.remove(key);
+    }
+}
+
+/// What one look at a tenant has found.
+struct Found {
+    copy: Keepsake,
+    marker: Marker,
+    secrets: Vec<Value>,
+    /// Whether it has its Secrets and its ports.
+    is_whole: bool,
+}
+
+impl Shelf<'_> {
+    pub(super) fn keepsake_name(&self, id: &str) -> String {
+        format!("{}.{id}", self.name)
+    }
+
+    pub(super) fn secret_name(&self, id: &str, original: &str) -> String {
+        format!("{}.{}", self.keepsake_name(id), digest(&json!(original)))
+    }
+
+    pub async fn read_keepsake(&self, id: &str) -> anyhow::Result<Option<Keepsake>> {
+        let name = self.keepsake_name(id);
+        let data = secret_data(&self.objects, &name).await?;
+        let parse = |mut data: BTreeMap<String, String>| {
+            serde_json::from_str(&data.remove(KEY).unwrap_or_default())
+        };
+        let copy = data.map(parse).transpose();
+        copy.with_context(|| format!("cannot read the Secret {NAMESPACE}/{name}"))
+    }
+
+    /// One of [`Keepsake::secrets`], with its data.
+    pub async fn read_secret(&self, id: &str, original: &Value) -> anyhow::Result<Value> {
+        let name = self.secret_name(id, name_of(original));
+        let copy = self.objects.get(SECRETS, &name).await?.with_context(|| {
+            format!("the Secret {NAMESPACE}/{name} is gone: restore it from the host's backup")
+        })?;
+        let mut secret = original.clone();
+        secret["data"] = copy["data"].clone();
+        Ok(secret)
+    }
+
+    /// Brings the copy of a tenant up to date. One that has never served gets none.
+    pub async fn keep(&mut self, tenant: &Value, namespace: &Value) -> anyhow::Result<()> {
+        let Some(mut found) = Box::pin(self.find(tenant, namespace)).await? else {
+            return Ok(());
+        };
+        let former = self.of_namespace(namespace);
+        if former.is_some() && !found.is_whole {
+            return Ok(());
+        }
+        let id = former.map_or_else(|| new_id(namespace), |it| it.0.clone());
+        let former = former.map(|it| it.1.clone()).unwrap_or_default();
+        // The last copy trusts no earlier one.
+        let is_last = is_deleted(tenant);
+        found.marker.deleted_at = former.deleted_at.filter(|_| is_last);
+        if !is_last {
+            // An attempt that changes nothing costs no write.
+            found.marker.attempt.clone_from(&former.attempt);
+        }
+        let new = &found.marker;
+        if *new == former && !is_last {
+            return Ok(());
+        }
+        // A namespace loses its objects only after it is marked.
+        let now = self.cluster().get(NAMESPACES, name_of(namespace)).await?;
+        if now.is_none_or(|it| is_deleted(&it) || uid(&it) != uid(namespace)) {
+            return Ok(());
+        }
+
+        self.open().await?;
+        for secret in &found.secrets {
+            let name = name_of(secret);
+            if is_last || former.secrets.get(name) != new.secrets.get(name) {
+                self.write_secret(&self.secret_name(&id, name), "data", &secret["data"])
+                    .await?;
+            }
+        }
+        if is_last || former.objects != new.objects {
+            let data = json!({KEY: json!(found.copy).to_string()});
+            self.write_secret(&self.keepsake_name(&id), "stringData", &data)
+                .await?;
+        }
+        for volume in new.volumes.values() {
+            self.retain(volume).await?;
+        }
+        for (claim, volume) in &former.volumes {
+            if new.volumes.get(claim) != Some(volume) {
+                self.release(&id, volume).await?;
+            }
+        }
+        for name in former.secrets.keys() {
+            if !new.secrets.contains_key(name) {
+                self.remove_secret(&self.secret_name(&id, name)).await?;
+            }
+        }
+        if former.deleted_at.is_some() && !is_last {
+            images::release(self, &id, &former.images).await?;
+        }
+        self.put(&id, found.marker).await
+    }
+
+    async fn write_secret(&self, name: &str, field: &str, data: &Value) -> anyhow::Result<()> {
+        let metadata = json!({"name": name, "labels": {LABEL: self.name.as_str()}});
+        let secret =
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, field: data});
+        let update = Verb::Update(secret.clone());
+        match self.objects.write(SECRETS, Some(name), update).await {
+            Err(status) if status.code == 404 => self.objects.create(SECRETS, secret).await?,
+            written => written?,
+        };
+        Ok(())
+    }
+
+    async fn find(&self, tenant: &Value, namespace: &Value) -> anyhow::Result<Option<Found>> {
+        let own = self.name.objects(self.objects.api);
+        let config_map = own.get(CONFIG_MAPS, RECORD).await?.unwrap_or_default();
+        // The status tells of a record that cannot be read, and the last good copy stays.
+        let Some(stored) = Stored::of(&config_map)
+            .ok()
+            .filter(|it| it.record.is_founded)
+        else {
+            return Ok(None);
+        };
+        let (record, wanted) = (&stored.record, stored.rollout().map(|it| &it.wanted));
+
+        let mut names = BTreeSet::from([SECRET, record.plan.as_str()]);
+        let mut secrets = Vec::new();
+        let needed = names.clone();
+        names.extend(wanted.map(|it| it.plan.as_str()));
+        names.extend(tenant["spec"]["secretName"].as_str());
+        let mut is_whole = true;
+        for name in names {
+            let secret = own.get(SECRETS, name).await?;
+            is_whole &= secret.is_some() || !needed.contains(name);
+            secrets.extend(secret);
+        }
+
+        let mut services = own.list(SERVICES).await?;
+        is_whole &= Ports::of(self.name, &services).is_some();
+        let with_ports = network::services(self.name, None);
+        services.retain(|it| with_ports.iter().any(|own| name_of(own) == name_of(it)));
+        let mut claims = own.list(CLAIMS).await?;
+        claims.retain(|it| {
+            it["metadata"]["labels"][ROLE_LABEL].is_string()
+                && !text(&it["spec"]["volumeName"]).is_empty()
+        });
+        // A claim that somebody has deleted gets its volume back, so that must stay.
+        let is_missing = |claim: &str, present: &[Value]| {
+            let mut members = record.members.iter().enumerate();
+            members.any(|(index, it)| claim_name(index, it.disk) == claim)
+                && present.iter().all(|it| name_of(it) != claim)
+        };
+        if let Some((id, former)) = self.of_namespace(namespace)
+            && former.volumes.keys().any(|it| is_missing(it, &claims))
+        {
+            let mut known = self.read_keepsake(id).await?.unwrap_or_default().claims;
+            known.retain(|it| {
+                is_missing(name_of(it), &claims) && former.volumes.contains_key(name_of(it))
+            });
+            claims.append(&mut known);
+        }
+        let policies = own.list(POLICIES).await?;
+
+        let members = record.members.iter().chain(&record.settled);
+        let images = members.map(|it| text(&it.pod["spec"]["containers"][0]["image"]));
+        let images: BTreeSet<_> = images
+            .chain([record.image.as_str(), text(&tenant["spec"]["image"])])
+            .filter(|it| namespace_of(it) == Some(own.namespace.as_str()))
+            .map(str::to_owned)
+            .collect();
+        let mut pushed = Vec::new();
+        for image in &images {
+            pushed.extend(images::read(own.api, image).await?);
+        }
+
+        let all = |objects: &[Value], kind| objects.iter().map(|it| bare(it, kind)).collect();
+        let mut copy = Keepsake {
+            tenant: bare(tenant, "kagero.dev/v1/Tenant"),
+            namespace: bare(namespace, "v1/Namespace"),
+            record: bare(&config_map, "v1/ConfigMap"),
+            services: all(&services, "v1/Service"),
+            policies: all(&policies, "networking.k8s.io/v1/NetworkPolicy"),
+            claims: all(&claims, "v1/PersistentVolumeClaim"),
+            images: all(&pushed, "v1/ConfigMap"),
+            secrets: all(&secrets, "v1/Secret"),
+        };
+        remove(copy.tenant.pointer_mut("/metadata/annotations"), ATTEMPT);
+        // They tell how the former claim was bound.
+        for claim in &mut copy.claims {
+            remove(claim.get_mut("metadata"), "annotations");
+        }
+
+        let entry = |it: &Value, pointer| {
+            let value = it.pointer(pointer).map(text).unwrap_or_default();
+            (name_of(it).to_owned(), value.to_owned())
+        };
+        let ports = services.iter().flat_map(|it| items(&it["spec"]["ports"]));
+        let marker = Marker {
+            namespace_uid: uid(namespace).to_owned(),
+            tenant_uid: uid(tenant).to_owned(),
+            attempt: text(&tenant["metadata"]["annotations"][ATTEMPT]).to_owned(),
+            deleted_at: None,
+            address: record.server.clone(),
+            snapshots: record.snapshots.clone(),
+            ports: ports.filter_map(|it| it["nodePort"].as_i64()).collect(),
+            volumes: claims
+                .iter()
+                .map(|it| entry(it, "/spec/volumeName"))
+                .collect(),
+            secrets: secrets
+                .iter()
+                .map(|it| entry(it, "/metadata/resourceVersion"))
+                .collect(),
+            images,
+            objects: digest(&json!(copy)),
+        };
+        Ok(Some(Found {
+            copy,
+            marker,
+            secrets,
+            is_whole,
+        }))
+    }
+}

@@ -1,0 +1,294 @@
+//! Deletes tenants and brings them back, in a store without controllers.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use jiff::SignedDuration;
+use kagero_apply::{InProcess, Member};
+use kagero_protocol::push::config_map_of;
+use kagero_resource::world::World;
+use kagero_resource::{PlanInputs, PodSecurity, Reply, Request, Status, plan};
+
+use super::*;
+use crate::keeper::ending::review;
+use crate::network;
+use crate::objects::{CLAIMS, SERVICES, TENANTS};
+use crate::record::{RECORD, Record, SECRET, Stored};
+use crate::restore::{Return, choose};
+use crate::template::{self, MEMBER};
+
+const IMAGE: &str = "kagero.internal/tenant-shop/kagero:1-abc";
+const CLAIM: &str = "member-1-disk-1";
+const DAY: SignedDuration = SignedDuration::from_hours(24);
+
+struct State(RefCell<World>);
+
+#[async_trait(?Send)]
+impl Member for State {
+    async fn view(&self) -> Result<kagero_store::View, Status> {
+        Ok(self.0.borrow().view())
+    }
+
+    async fn submit(&self, request: Request) -> Result<Reply, Status> {
+        let world = &mut *self.0.borrow_mut();
+        let view = world.view();
+        let mut inputs = PlanInputs {
+            now: world.now,
+            entropy: &mut world.entropy,
+            pod_security: PodSecurity::default(),
+        };
+        let planned = plan(&view, &request, &mut inputs)?;
+        for transaction in planned.transactions {
+            world.apply(transaction.operations);
+        }
+        Ok(planned.reply.finish(world.view().revision()))
+    }
+}
+
+struct Site {
+    api: InProcess<State>,
+    name: Name,
+}
+
+fn day(number: i32) -> Timestamp {
+    Timestamp::UNIX_EPOCH + DAY * number
+}
+
+impl Site {
+    fn new() -> Self {
+        let mut world = World::new();
+        world.create("namespaces", json!({"metadata": {"name": "kube-system"}}));
+        Self {
+            api: InProcess(State(RefCell::new(world))),
+            name: "shop".parse().unwrap(),
+        }
+    }
+
+    fn get(&self, key: &str) -> Value {
+        self.api.0.0.borrow().get(key).unwrap_or_default()
+    }
+
+    fn keys(&self, prefix: &str) -> Vec<String> {
+        let view = self.api.0.0.borrow().view();
+        view.range(prefix).map(|it| it.0.to_owned()).collect()
+    }
+
+    fn policy(&self, volume: &str) -> Value {
+        self.get(&format!("persistentvolumes//{volume}"))["spec"][POLICY].clone()
+    }
+
+    async fn shelf(&self) -> Shelf<'_> {
+        Shelf::read(&self.api, &self.name).await.unwrap()
+    }
+
+    /// Makes a tenant that has served. Its secret and its volume are named `mark`.
+    async fn found(&self, mark: &str) {
+        let (name, cluster) = (&self.name, Objects::of_cluster(&self.api));
+        let own = name.objects(&self.api);
+        let spec = json!({"image": IMAGE, "memory": "2Gi", "settings": {"audit": "writes"}});
+        let tenant = json!({"apiVersion": "kagero.dev/v1", "kind": "Tenant", "metadata": {"name": "shop"}, "spec": spec});
+        cluster.create(TENANTS, tenant).await.unwrap();
+        let namespace = template::namespace(name);
+        cluster.create(NAMESPACES, namespace).await.unwrap();
+        for service in network::services(name, None) {
+            own.create(SERVICES, service).await.unwrap();
+        }
+        for secret in [SECRET, "plan-1"] {
+            let secret = template::secret(name, secret, json!({SECRET: mark}));
+            own.create(SECRETS, secret).await.unwrap();
+        }
+        let record = Record {
+            plan: "plan-1".to_owned(),
+            image: IMAGE.to_owned(),
+            is_founded: true,
+            members: vec![crate::record::Member {
+                disk: 1,
+                pod: json!({"metadata": {"labels": {}}}),
+            }],
+            ..Record::default()
+        };
+        let keeping = None;
+        let data = json!({"data": Stored { record, keeping }.to_data()});
+        let record = template::object(name, "v1/ConfigMap", RECORD, data);
+        own.create(CONFIG_MAPS, record).await.unwrap();
+        let metadata = json!({"name": config_map_of(IMAGE), "namespace": "kube-system"});
+        let image = json!({"metadata": metadata, "data": {"image": IMAGE}});
+        self.api.0.0.borrow_mut().create("configmaps", image);
+        self.give_disk(mark).await;
+    }
+
+    async fn give_disk(&self, volume: &str) {
+        let (modes, size) = (json!(["ReadWriteOnce"]), json!({"storage": "1Gi"}));
+        let spec =
+            json!({"accessModes": modes, "resources": {"requests": size}, "volumeName": volume});
+        let body = json!({"spec": spec});
+        let claim = template::object(&self.name, "v1/PersistentVolumeClaim", CLAIM, body);
+        let own = self.name.objects(&self.api);
+        let claim = own.create(CLAIMS, template::with_role(MEMBER, claim));
+        let claim = claim.await.unwrap();
+        let owner = json!({"namespace": own.namespace, "name": CLAIM, "uid": uid(&claim)});
+        let spec = json!({"accessModes": modes, "capacity": size, "hostPath": {"path": "/disk"}, "claimRef": owner, POLICY: "Delete"});
+        let volume = json!({"metadata": {"name": volume}, "spec": spec});
+        let mut world = self.api.0.0.borrow_mut();
+        world.create("persistentvolumes", volume);
+    }
+
+    async fn keep(&self) {
+        let cluster = Objects::of_cluster(&self.api);
+        let tenant = cluster.get(TENANTS, "shop").await.unwrap().unwrap();
+        let namespace = self.name.find(&self.api).await.unwrap().unwrap();
+        self.shelf().await.keep(&tenant, &namespace).await.unwrap();
+    }
+
+    /// Takes everything away without the leader's help, and has it look afterwards.
+    async fn vanish(&self, now: Timestamp) -> Option<Duration> {
+        let own = self.name.objects(&self.api);
+        for service in own.list(SERVICES).await.unwrap() {
+            own.delete(SERVICES, &service).await.unwrap();
+        }
+        let mut keys = self.keys("");
+        keys.retain(|key| key.contains("/tenant-shop") || key.starts_with("tenants."));
+        keys.push(format!("configmaps/kube-system/{}", config_map_of(IMAGE)));
+        for key in keys {
+            self.api.0.0.borrow_mut().remove(&key);
+        }
+        self.review(now).await
+    }
+
+    async fn review(&self, now: Timestamp) -> Option<Duration> {
+        review(&mut self.shelf().await, None, now).await.unwrap()
+    }
+
+    async fn restore(&self, id: Option<&str>, may_move: bool) -> Result<(), String> {
+        let mut shelf = self.shelf().await;
+        let result = async {
+            let (id, marker) = choose(&shelf, id)?;
+            let plan = Box::pin(Return::prepare(&shelf, id, marker, may_move)).await?;
+            Box::pin(plan.carry_out(&mut shelf)).await
+        };
+        result.await.map_err(|error| format!("{error:#}"))
+    }
+
+    fn port(&self) -> Value {
+        self.get("services/tenant-shop/api")["spec"]["ports"][0]["nodePort"].clone()
+    }
+}
+
+#[tokio::test]
+async fn a_tenant_returns_with_its_secret_ports_disk_and_image() {
+    let site = Site::new();
+    site.found("first").await;
+    site.keep().await;
+    let revision = || site.api.0.0.borrow().view().revision();
+    let before = revision();
+    site.keep().await;
+    assert_eq!(revision(), before, "an unchanged tenant costs no write");
+    let image = format!("configmaps/kube-system/{}", config_map_of(IMAGE));
+    let contents = || {
+        let keys = ["secrets/tenant-shop/secret", "services/tenant-shop/members"];
+        let objects = keys.into_iter().chain([&*image]).map(|it| site.get(it));
+        let parts = objects.map(|it| [it["data"].clone(), it["spec"].clone()]);
+        parts.collect::<Vec<_>>()
+    };
+    let old = contents();
+    site.vanish(day(1)).await;
+    assert_eq!(site.policy("first"), "Retain");
+    assert_eq!(site.keys("configmaps/kube-system/").len(), 1);
+
+    let of_git = json!({"metadata": {"name": "shop"}, "spec": {"image": IMAGE, "memory": "3Gi"}});
+    let tenants = "tenants.kagero.dev";
+    site.api.0.0.borrow_mut().create(tenants, of_git);
+    for _ in 0..2 {
+        site.restore(None, false).await.unwrap();
+        assert_eq!(contents(), old);
+    }
+    let spec = &site.get("tenants.kagero.dev//shop")["spec"];
+    assert!(spec["memory"] == "3Gi" && spec["settings"]["audit"] == "writes");
+    let claim = site.get("persistentvolumeclaims/tenant-shop/member-1-disk-1");
+    assert_eq!(claim["spec"]["volumeName"], "first");
+    assert!(site.get("persistentvolumes//first")["spec"]["claimRef"]["uid"].is_null());
+
+    site.keep().await;
+    let shelf = site.shelf().await;
+    assert_eq!((shelf.markers.len(), shelf.deleted().len()), (1, 0));
+    assert_eq!(site.keys("configmaps/kube-system/"), [image.as_str()]);
+}
+
+#[tokio::test]
+async fn after_thirty_days_nothing_is_left_and_nothing_is_awaited() {
+    let site = Site::new();
+    assert_eq!(site.review(day(0)).await, None);
+    site.found("first").await;
+    site.keep().await;
+    assert!(site.vanish(day(1)).await.is_some());
+    let minute = Duration::from_secs(60);
+    assert_eq!(site.review(day(31) - minute).await, Some(minute));
+    assert_eq!(site.review(day(31)).await, None);
+    assert_eq!(site.policy("first"), "Delete");
+    assert_eq!(site.keys("secrets/"), [""; 0]);
+    assert_eq!(site.keys("configmaps/"), [""; 0]);
+}
+
+#[tokio::test]
+async fn namesakes_do_not_take_the_way_back_of_the_first() {
+    let site = Site::new();
+    for number in 0..=DELETED_MAX {
+        site.found(&format!("t{number}")).await;
+        site.keep().await;
+        if number == 1 {
+            let refusal = site.restore(None, false).await.unwrap_err();
+            assert!(refusal.contains("another tenant has the name"), "{refusal}");
+        }
+        site.vanish(day(number as i32)).await;
+    }
+    let policies = ["t0", "t1", "t2"].map(|it| site.policy(it));
+    assert_eq!(policies, ["Retain", "Delete", "Retain"]);
+    let refusal = site.restore(None, false).await.unwrap_err();
+    assert!(refusal.contains("--id"), "{refusal}");
+    let first = site.shelf().await.deleted()[0].0.clone();
+    site.restore(Some(&first), true).await.unwrap();
+    let secret = site.get("secrets/tenant-shop/secret");
+    assert_eq!(secret["data"][SECRET], "dDA=");
+}
+
+#[tokio::test]
+async fn a_replaced_disk_is_erased_and_a_lost_secret_keeps_its_copy() {
+    let site = Site::new();
+    site.found("first").await;
+    site.keep().await;
+    let remove = |key| site.api.0.0.borrow_mut().remove(key);
+    remove("persistentvolumeclaims/tenant-shop/member-1-disk-1");
+    site.keep().await;
+    assert_eq!(site.policy("first"), "Retain", "it may get its claim back");
+    site.give_disk("second").await;
+    site.keep().await;
+    let policies = ["first", "second"].map(|it| site.policy(it));
+    assert_eq!(policies, ["Delete", "Retain"]);
+    remove("secrets/tenant-shop/secret");
+    site.keep().await;
+    site.vanish(day(1)).await;
+    site.restore(None, false).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_return_without_its_port_or_its_state_is_refused() {
+    let site = Site::new();
+    site.found("first").await;
+    site.keep().await;
+    let port = site.port();
+    site.vanish(day(1)).await;
+    let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]});
+    let service = json!({"metadata": {"name": "web", "namespace": "default"}, "spec": spec});
+    site.api.0.0.borrow_mut().create("services", service);
+    let refusal = site.restore(None, false).await.unwrap_err();
+    assert!(refusal.contains("default/web has its port"), "{refusal}");
+    assert_eq!(site.keys("tenants."), [""; 0]);
+    site.restore(None, true).await.unwrap();
+    assert!(site.port().is_number() && site.port() != port);
+
+    site.vanish(day(2)).await;
+    site.api.0.0.borrow_mut().remove("persistentvolumes//first");
+    let refusal = site.restore(None, true).await.unwrap_err();
+    assert!(refusal.contains("disks are gone"), "{refusal}");
+}

@@ -1,0 +1,335 @@
+//! `kagero tenant restore`. Each step may be repeated, and the record comes last: until then the leader waits.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use kagero_client::client::Client;
+use kagero_client::outcome::Outcome;
+use kagero_client::output::{print, print_stderr};
+use kagero_client::wait::{self, not_yet};
+use kagero_resource::kept_tenants::{KEPT_DAYS, Marker};
+use serde_json::{Value, json};
+
+use crate::address::{self, Door};
+use crate::create::{Target, check_members};
+use crate::kept::keepsake::{Keepsake, remove};
+use crate::kept::{Shelf, date, images, uid};
+use crate::objects::{
+    CLAIMS, CONFIG_MAPS, NAMESPACES, NODES, Objects, POLICIES, SECRETS, SERVICES, TENANTS, VOLUMES,
+};
+use crate::order::{Order, check_host};
+use crate::record::{RECORD, ROLE_LABEL, SECRET, Stored, Tenant};
+use crate::template::MEMBER;
+use crate::{is_deleted, items, name_of, text};
+
+#[derive(Args, Debug)]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Which one, if several of this name were deleted: see `kagero tenant list --deleted`
+    #[arg(long)]
+    id: Option<String>,
+    /// Go on if a Service has taken one of its ports or its address. It then needs new kubeconfigs
+    #[arg(long)]
+    new_address: bool,
+}
+
+impl RestoreArgs {
+    pub async fn execute(self, client: &Client) -> anyhow::Result<()> {
+        let (name, order) = (&self.target.name, self.target.order(client));
+        check_host(client).await?;
+        Box::pin(await_deletion(&order)).await?;
+        let mut shelf = Shelf::read(client, name).await?;
+        let (id, marker) = choose(&shelf, self.id.as_deref())?;
+        let plan = Return::prepare(&shelf, id, marker, self.new_address);
+        let plan = Box::pin(plan).await?;
+        let (has_moved, source) = (plan.has_moved, plan.source());
+        Box::pin(plan.carry_out(&mut shelf)).await?;
+
+        // The record says that the tenant has served, so no member founds an empty cluster: an answer is the old state.
+        let answer = async {
+            let spec = order.read().await?.with_context(|| name.unknown())?.1.spec;
+            let status = order.carry_out(Some(&spec), spec.clone()).await?;
+            let tenant = Tenant::load(client, name).await?;
+            let (server, answer) = address::reach(client, &tenant, order.deadline()).await?;
+            answer.with_context(|| name.unreachable())?;
+            anyhow::Ok((tenant, status, server))
+        };
+        let (tenant, status, server) = Box::pin(answer).await.with_context(|| {
+            format!("{name} is not back yet; it never starts empty. Mend the cause, and run `kagero tenant set {name}`")
+        })?;
+        print(format!(
+            "restored {name} {source}. It answers at https://{server}\n"
+        ));
+        if has_moved {
+            print_stderr(format_args!(
+                "warning: its address has changed: run `kagero tenant kubeconfig {name}`, and the line of `kagero tenant token {name}` on its machines"
+            ));
+        }
+        let mut outcome = Outcome::default();
+        check_members(&tenant, &status, &mut outcome);
+        let nested = order.wait_for_nested().await;
+        outcome.check("its nested nodes", nested, "See `kagero tenant list`");
+        outcome.finish()
+    }
+}
+
+/// A command that follows a deletion at once finds the old namespace.
+async fn await_deletion(order: &Order<'_>) -> anyhow::Result<()> {
+    let name = order.name;
+    wait::until(order.deadline(), async || {
+        let (object, namespace) = (order.read().await?, name.find(order.client).await?);
+        let shelf = Shelf::read(order.client, name).await?;
+        let is_ending = match (&object, &namespace) {
+            (Some((object, _)), _) if is_deleted(object) => true,
+            (_, Some(namespace)) if is_deleted(namespace) => true,
+            (None, Some(namespace)) => shelf.of_namespace(namespace).is_some(),
+            (_, None) => shelf.deleted().len() < shelf.markers.len(),
+            _ => false,
+        };
+        if is_ending {
+            return not_yet(format!(
+                "{name} is still being deleted: see `kubectl get pods -o wide -n {}`",
+                name.namespace()
+            ));
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Never guesses: the newest may be an empty namesake.
+pub fn choose(shelf: &Shelf<'_>, id: Option<&str>) -> anyhow::Result<(String, Marker)> {
+    let (name, mut deleted) = (shelf.name, shelf.deleted());
+    ensure!(
+        !deleted.is_empty(),
+        "there is no deleted tenant {name}: see `kagero tenant list --deleted`. One is kept for {KEPT_DAYS} days"
+    );
+    let all = deleted.iter();
+    let all: Vec<_> = all
+        .map(|(id, it)| format!("{id} (deleted {})", date(it.deleted())))
+        .collect();
+    deleted.retain(|it| id.is_none_or(|id| it.0 == id));
+    match deleted[..] {
+        [(id, marker)] => Ok((id.clone(), marker.clone())),
+        _ => bail!(
+            "choose one of the deleted tenants {name} with --id: {}",
+            all.join(", ")
+        ),
+    }
+}
+
+/// A return that has passed its checks.
+pub struct Return {
+    id: String,
+    marker: Marker,
+    /// Its Secrets have their data, and it has only the claims whose volumes exist.
+    keepsake: Keepsake,
+    has_moved: bool,
+}
+
+impl Return {
+    /// Writes nothing.
+    pub async fn prepare(
+        shelf: &Shelf<'_>,
+        id: String,
+        marker: Marker,
+        may_move: bool,
+    ) -> anyhow::Result<Self> {
+        let (name, cluster) = (shelf.name, shelf.cluster());
+        let own = name.objects(cluster.api);
+        let is_repeated =
+            (name.find(cluster.api).await?.iter()).any(|it| uid(it) == marker.namespace_uid);
+        ensure!(
+            is_repeated || own.get(CONFIG_MAPS, RECORD).await?.is_none(),
+            "another tenant has the name {name}: first run `kagero tenant delete {name}`, and then repeat this with --id {id}"
+        );
+        let keepsake = shelf.read_keepsake(&id).await?;
+        let keepsake = keepsake.filter(|it| it.secrets.iter().any(|it| name_of(it) == SECRET));
+        let mut keepsake = keepsake.with_context(|| {
+            format!("the host has no copy of the secret of {name}. With your own: kagero tenant create {name} --tenant-secret FILE --snapshots URL --env-file FILE")
+        })?;
+        for secret in &mut keepsake.secrets {
+            *secret = shelf.read_secret(&id, secret).await?;
+            let present = own.get(SECRETS, name_of(secret)).await?;
+            ensure!(
+                name_of(secret) != SECRET || present.is_none_or(|it| it["data"] == secret["data"]),
+                "the Secret {}/{SECRET} is not that of the deleted tenant: delete it, also in Git",
+                own.namespace
+            );
+        }
+        let mut stored = Stored::of(&keepsake.record)?;
+        name.check_store_is_free(&cluster, &stored.record).await?;
+
+        let mut claims = Vec::new();
+        for claim in keepsake.claims {
+            if has_disk(&cluster, &claim).await? {
+                claims.push(claim);
+            } else {
+                let claim = name_of(&claim);
+                print_stderr(format_args!("warning: the disk of {claim} is gone"));
+            }
+        }
+        keepsake.claims = claims;
+        let mut others = cluster.list(SERVICES).await?;
+        others.retain(|it| it["metadata"]["namespace"] != own.namespace);
+        let taken = give_way(&mut keepsake.services, &mut stored.record.door, &others);
+        // Without the ports, which the leader reads from the Services.
+        keepsake.record["data"] = stored.to_data();
+        let plan = Self {
+            id,
+            marker,
+            keepsake,
+            has_moved: !taken.is_empty(),
+        };
+        ensure!(
+            plan.has_member_disk() || stored.record.snapshots.is_some(),
+            "{name} cannot return: its members' disks are gone, and it had no --snapshots. Bring back their machines, or run `kagero tenant forget {name}`"
+        );
+        ensure!(
+            may_move || taken.is_empty(),
+            "nothing was changed, because {}. Delete that Service for a moment, or add --new-address",
+            Vec::from_iter(taken).join(", and ")
+        );
+        Ok(plan)
+    }
+
+    fn has_member_disk(&self) -> bool {
+        let mut claims = self.keepsake.claims.iter();
+        claims.any(|it| it["metadata"]["labels"][ROLE_LABEL] == MEMBER)
+    }
+
+    fn source(&self) -> String {
+        match &self.marker.snapshots {
+            Some(url) if !self.has_member_disk() => {
+                format!("from its last snapshot in {url}, without later writes and revocations")
+            }
+            _ => "from its disks".to_owned(),
+        }
+    }
+
+    pub async fn carry_out(self, shelf: &mut Shelf<'_>) -> anyhow::Result<()> {
+        let (name, cluster, keepsake) = (shelf.name, shelf.cluster(), self.keepsake);
+        let own = name.objects(cluster.api);
+        cluster.ensure(TENANTS, keepsake.tenant.clone()).await?;
+        // Git may have made it anew, without the fields that commands had set.
+        let present = cluster.get(TENANTS, name.as_str()).await?;
+        let mut spec = keepsake.tenant["spec"].clone();
+        overlay(&mut spec, &present.unwrap_or_default()["spec"]);
+        cluster
+            .merge(TENANTS, name.as_str(), json!({"spec": spec}))
+            .await?;
+        let labels = json!({"metadata": {"labels": keepsake.namespace["metadata"]["labels"]}});
+        cluster.ensure(NAMESPACES, keepsake.namespace).await?;
+        let namespace = cluster.merge(NAMESPACES, &own.namespace, labels).await?;
+        let mut marker = Marker {
+            namespace_uid: uid(&namespace).to_owned(),
+            ..self.marker
+        };
+        // The leader would give a claim its lost volume again.
+        for (claim, volume) in marker.volumes.clone() {
+            if keepsake.claims.iter().all(|it| name_of(it) != claim) {
+                shelf.release(&self.id, &volume).await?;
+                marker.volumes.remove(&claim);
+            }
+        }
+        shelf.put(&self.id, marker).await?;
+
+        for image in &keepsake.images {
+            images::put_back(cluster.api, image, &namespace).await?;
+        }
+        for claim in &keepsake.claims {
+            if own.get(CLAIMS, name_of(claim)).await?.is_none() {
+                let free = json!({"spec": {"claimRef": {"uid": null, "resourceVersion": null}}});
+                let volume = text(&claim["spec"]["volumeName"]);
+                cluster.merge(VOLUMES, volume, free).await?;
+            }
+        }
+        for (kind, objects) in [
+            (SERVICES, keepsake.services),
+            (POLICIES, keepsake.policies),
+            (CLAIMS, keepsake.claims),
+            (SECRETS, keepsake.secrets),
+            (CONFIG_MAPS, vec![keepsake.record]),
+        ] {
+            for object in objects {
+                own.ensure(kind, object).await.with_context(|| {
+                    format!("the return of {name} is unfinished: mend this, and repeat the command")
+                })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a claim's volume is still its own, and on a node of the host.
+async fn has_disk(cluster: &Objects<'_>, claim: &Value) -> anyhow::Result<bool> {
+    let volume = cluster.get(VOLUMES, text(&claim["spec"]["volumeName"]));
+    let Some(volume) = volume.await?.filter(|it| !is_deleted(it)) else {
+        return Ok(false);
+    };
+    if volume["spec"]["claimRef"]["name"] != name_of(claim) {
+        return Ok(false);
+    }
+    let volume = serde_json::from_value(volume)?;
+    match kagero_resource::cache::storage::folder_node(&volume) {
+        Some(node) => Ok(cluster.get(NODES, node).await?.is_some()),
+        None => Ok(true),
+    }
+}
+
+/// Takes out of `services` and `door` what `others` have taken. Returns those losses that clients notice.
+fn give_way(services: &mut [Value], door: &mut Door, others: &[Value]) -> BTreeSet<String> {
+    let mut taken = BTreeSet::new();
+    let title = |it: &Value| {
+        let namespace = text(&it["metadata"]["namespace"]);
+        format!("the Service {namespace}/{}", name_of(it))
+    };
+    if let Door::Own(Some(address)) = *door {
+        let holder = others.iter().find(|it| {
+            let granted = items(&it["status"]["loadBalancer"]["ingress"]);
+            granted.iter().any(|it| it["ip"] == address.to_string())
+        });
+        if let Some(holder) = holder {
+            taken.insert(format!("{} has its address {address}", title(holder)));
+            *door = Door::Own(None);
+        }
+    }
+    for service in services {
+        let spec = &mut service["spec"];
+        let mut addresses = others
+            .iter()
+            .flat_map(|it| items(&it["spec"]["clusterIPs"]));
+        if addresses.any(|it| items(&spec["clusterIPs"]).contains(it)) {
+            remove(Some(spec), "clusterIP");
+            remove(Some(spec), "clusterIPs");
+        }
+        for port in spec["ports"].as_array_mut().into_iter().flatten() {
+            let Some(number) = port["nodePort"].as_i64() else {
+                continue;
+            };
+            let holder = others.iter().find(|it| {
+                let mut ports = items(&it["spec"]["ports"]).iter();
+                ports.any(|it| it["nodePort"] == number)
+                    || it["spec"]["healthCheckNodePort"] == number
+            });
+            if let Some(holder) = holder {
+                taken.insert(format!("{} has its port {number}", title(holder)));
+                remove(Some(port), "nodePort");
+            }
+        }
+    }
+    taken
+}
+
+/// Gives `base` all values of `newer`, and keeps its other members.
+fn overlay(base: &mut Value, newer: &Value) {
+    match newer.as_object().filter(|_| base.is_object()) {
+        Some(members) => members
+            .iter()
+            .for_each(|(key, value)| overlay(&mut base[key], value)),
+        None if newer.is_null() => {}
+        None => base.clone_from(newer),
+    }
+}
