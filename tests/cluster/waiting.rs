@@ -268,7 +268,7 @@ impl Desk {
         self.prepare(
             Tenants,
             r#"kagero tenant create shop
-            kubectl -n tenant-shop patch service api -p '{"spec": {"selector": {"none": "none"}}}'
+            kubectl -n tenant-shop label pods --all kagero.dev/tenant-role-
             kubectl patch namespace tenant-shop -p '{"metadata": {"finalizers": ["kagero.test/held"]}}'"#,
         );
     }
