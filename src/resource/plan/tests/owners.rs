@@ -196,7 +196,8 @@ fn no_event_that_a_client_has_written_passes_for_kageros_own() {
     assert!(!is_own(&cluster, "new"));
 
     let mut large = event("large");
-    let labels = (0..15_000).map(|index| (format!("{index:060}"), json!("")));
+    large["message"] = "a".repeat(super::super::OBJECT_BYTES_MAX - 100_000).into();
+    let labels = (0..1_000).map(|index| (format!("{index:060}"), json!("")));
     large["metadata"]["labels"] = labels.collect();
     let refusal = cluster.send(&post("events", large)).unwrap_err();
     assert!(refusal.message.contains("who has written"), "{refusal}");
