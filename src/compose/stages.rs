@@ -13,6 +13,7 @@ use crate::json::{
 };
 use crate::namespace::Namespace;
 use crate::plan::Plan;
+use crate::readiness::Snapshot;
 use crate::rollout::Rollout;
 use crate::translate::{self, Project, REVISION_LABEL};
 use crate::{instances, power, removal};
@@ -55,16 +56,17 @@ fn is_in_the_way(workload: &Value, is_wanted: bool) -> bool {
 }
 
 /// Applies each service once the Jobs that it depends on are complete. Returns the objects when all are ready.
-/// The workloads in `renewed` get new pods even if they are unchanged.
+/// The workloads in `renewed` get new pods even if they are unchanged. `before` shows the namespace before the command.
 pub async fn roll_out(
     namespace: &Namespace,
     plan: &Plan,
     renewed: &[&Value],
+    before: Snapshot,
 ) -> anyhow::Result<Vec<Value>> {
     let (project, contents, dormant) = (&plan.project, &plan.contents, &plan.untouched);
     make_way(namespace, plan).await?;
     dormant::unpin_dependencies(namespace, project, dormant, contents).await?;
-    let mut rollout = Rollout::of_plan(namespace, plan);
+    let mut rollout = Rollout::of_plan(namespace, plan, before);
     let (others, chosen): (Vec<_>, Vec<_>) =
         (project.workloads.iter()).partition(|workload| dormant.contains(&workload.service));
     let mut complete = others
@@ -76,6 +78,12 @@ pub async fn roll_out(
     let mut wanted = project.objects.clone();
     wanted.extend(plan.twin.iter().filter(|it| !is_workload(it)).cloned());
     let meanwhile = translate::bridged(&wanted, contents);
+    let of_versions =
+        crate::versions::kept_files(&namespace.list_kinds(|it| it == "ConfigMap").await?)?;
+    let sparing = |set: Set, services: &BTreeSet<String>| {
+        let spared = &dormant::objects_of(services, contents) | &of_versions;
+        set.sparing(move |object| is_listed(&spared, object))
+    };
     loop {
         let (due, held): (Vec<&&translate::Workload>, Vec<_>) = chosen
             .iter()
@@ -84,11 +92,7 @@ pub async fn roll_out(
         untouched.extend(held.iter().map(|workload| workload.service.clone()));
         let is_due =
             |object: &Value| kind(object) != "Namespace" && !untouched.contains(service(object));
-        let spared = dormant::objects_of(&untouched, contents);
-        // Until the new pods are ready, an old one may have to start again with its old files.
-        let stage = set_of(namespace, &meanwhile, is_due)?.sparing(move |object| {
-            is_listed(&spared, object) || matches!(&*object.kind, "ConfigMap" | "Secret")
-        });
+        let stage = sparing(set_of(namespace, &meanwhile, is_due)?, &untouched);
         print_changes(&kagero_apply::apply(&namespace.client, &stage).await?);
         for workload in plan
             .workloads()
@@ -104,12 +108,7 @@ pub async fn roll_out(
             .collect();
         if held.is_empty() {
             let ready = rollout.await_all(&objects).await?;
-            let mut spared = dormant::objects_of(dormant, contents);
-            spared.extend(crate::versions::kept_files(
-                &namespace.list_kinds(|it| it == "ConfigMap").await?,
-            )?);
-            let last = set_of(namespace, &wanted, is_due)?
-                .sparing(move |object| is_listed(&spared, object));
+            let last = sparing(set_of(namespace, &wanted, is_due)?, dormant);
             let report = kagero_apply::apply(&namespace.client, &last).await?;
             print_changes(&report);
             print_remarks(&report);
@@ -205,5 +204,8 @@ pub fn print_remarks(report: &Report) {
         .filter(|change| change.action == Action::Kept)
     {
         print_stderr(format_args!("{} stays, with its data", change.object));
+    }
+    for held in &report.held {
+        print_stderr(format_args!("not deleted yet: {held}"));
     }
 }
