@@ -2,6 +2,7 @@
 
 mod annotations;
 mod applying;
+mod memory;
 mod merging;
 mod needed;
 mod parts;
