@@ -225,6 +225,8 @@ mod tests {
             ("{a: '1.10'}", "--set-string=a=1.10"),
             ("{a: 9007199254740993}", "--set=a=9007199254740993"),
             ("{a: -1}", "--set=a=-1"),
+            // kubectl's YAML makes a whole number of it before k3s sees it.
+            ("{a: 2.0}", "--set=a=2"),
             ("{a: yes}", "--set=a=true"),
             ("{a: 'Null'}", "--set=a=Null"),
             (r"{a: 'b,c\,d\\,e'}", r"--set-string=a=b\,c\,d\\\,e"),
@@ -233,8 +235,7 @@ mod tests {
         }
         for (set, remedy) in [
             ("{a: 1.10}", "quotes"),
-            ("{a: 1.0}", "quotes"),
-            ("{a: 12e3}", "quotes"),
+            ("{a: 1e-3}", "quotes"),
             ("{a: 12345678901234567890}", "quotes"),
             ("{a: 123456789012345678901234}", "quotes"),
             ("{a: {value: y}}", "valuesContent"),

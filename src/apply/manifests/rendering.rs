@@ -174,16 +174,21 @@ impl Rendering {
         }
     }
 
-    /// A hash of what the repository says.
+    /// A hash of what the repository says, wherever it is checked out. The last argument may be a folder.
     pub(super) fn source_hash(&self) -> String {
-        let files = self.files.iter();
-        let files: Vec<_> = files.map(|(path, it)| (path, short_digest(it))).collect();
-        hash_of(&json!([
-            self.folder,
-            self.tool.name(),
-            self.arguments,
-            files
-        ]))
+        let first = self.files.keys().next().map_or("", |it| it);
+        let mut folders = first.rmatch_indices('/').map(|(end, _)| &first[..=end]);
+        let top = folders.find(|top| self.files.keys().all(|it| it.starts_with(top)));
+        let top = top.unwrap_or_default();
+        let files: Vec<_> = (self.files.iter())
+            .map(|(path, it)| (&path[top.len()..], short_digest(it)))
+            .collect();
+        let mut arguments = self.arguments.clone();
+        if let Some(last) = arguments.last_mut() {
+            *last =
+                format!("{}/", last.trim_end_matches('/')).replacen(&format!("./{top}"), "./", 1);
+        }
+        hash_of(&json!([self.folder, self.tool.name(), arguments, files]))
     }
 
     /// A hash of all inputs.
@@ -218,4 +223,31 @@ pub(super) fn words_of(secret: &Value) -> Vec<String> {
 pub(super) fn without<'a>(message: &str, words: impl IntoIterator<Item = &'a String>) -> String {
     let hide = |text: String, word: &String| text.replace(word, "…");
     words.into_iter().fold(message.to_owned(), hide)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hash_follows_the_files_and_not_the_checkout() {
+        let hash = |top: &str, paths: &[&str], folder: &str| {
+            let file = |path: &&str| (format!("{top}{path}"), Arc::from(&b""[..]));
+            let folder = format!("{top}{folder}");
+            let files = paths.iter().map(file).collect();
+            Rendering::kustomize(folder.trim_end_matches('/'), files, false).source_hash()
+        };
+        let both = ["base/a", "prod/a"];
+        for (paths, folder) in [(&both[..], "prod"), (&both[1..], "prod"), (&both, "")] {
+            assert_eq!(
+                hash("", paths, folder),
+                hash("home/me/infra/", paths, folder)
+            );
+        }
+        assert_ne!(hash("", &both, "prod"), hash("", &both, "base"));
+        assert_ne!(
+            hash("", &both, "prod"),
+            hash("", &["base/b", "prod/a"], "prod")
+        );
+    }
 }
