@@ -151,13 +151,11 @@ impl Tending<'_> {
             (CONFIG_MAPS, ..) => self.memory.check_record(live)?,
             (STATEFUL_SETS, ..) => self.memory.recall_nested(&mut wanted, live),
             (CLAIMS, Some(index), Some(claim)) if is_deleted(claim) => {
-                if let Err(cause) = self.check_may_stop(stored, index).await {
+                if let Err(cause) = self.let_go_of(stored, index, name).await {
                     return Ok(Some(Flaw::Waiting(format!(
-                        "the claim {name} is being deleted, and comes back with its data when its member can restart: {cause:#}"
+                        "the claim {name} is being deleted, and its member has yet to restart: {cause:#}"
                     ))));
                 }
-                // It ends with its pod, and no other pod could use it.
-                self.stop_member(index).await?;
             }
             (CLAIMS, Some(index), None) => match self.find_disk(stored, index, &mut wanted).await {
                 Ok(true) => {}

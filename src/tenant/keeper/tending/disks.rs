@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kagero_records::tenants::{Phase, Spec};
-use kagero_resource::Status;
 use kagero_resource::cache::storage::{FOLDER_MISSING, annotation, folder_node};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -61,8 +60,19 @@ impl Tending<'_> {
         )
     }
 
-    /// Deletes the pods of a member that hold its claim.
-    pub(in crate::keeper) async fn stop_member(&self, index: usize) -> Result<(), Status> {
+    /// Deletes the pods that hold a claim that is being deleted. It ends with them, and no other pod could use it.
+    pub(in crate::keeper) async fn let_go_of(
+        &mut self,
+        stored: &Stored,
+        index: usize,
+        claim: &str,
+    ) -> anyhow::Result<()> {
+        let volume = self.former_volume(claim).await?.unwrap_or_default();
+        ensure!(
+            volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain",
+            "its volume would go with it. To give up that disk, delete the member's pod"
+        );
+        self.check_may_stop(stored, index).await?;
         let pods = Pods::read(&self.own).await?;
         for pod in pods.of_member(index) {
             if pod["spec"]["nodeName"].is_string() {

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use async_trait::async_trait;
 use kagero_apply::{InProcess, Member};
 use kagero_client::push::Package;
+use kagero_resource::cache::storage::{LOCAL_PATH, PROVISIONED_BY};
 use kagero_resource::world::World;
 use kagero_resource::{PlanInputs, PodSecurity, Reply, Request, Status, plan};
 use kagero_trust::ClusterSecret;
@@ -264,6 +265,42 @@ async fn a_secret_may_be_rotated_but_not_exchanged() {
         leader.try_pass().await.unwrap();
         assert_eq!(read(&leader).await, *expected);
     }
+}
+
+#[tokio::test]
+async fn a_member_whose_node_is_gone_waits_for_a_machine_and_for_the_tenant_s_leader() {
+    let site = Site::new();
+    let mut leader = site.found().await;
+    let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["n3"]});
+    let volume = json!({
+        "metadata": {"name": "disk", "annotations": {PROVISIONED_BY: LOCAL_PATH}},
+        "spec": {
+            "accessModes": ["ReadWriteOnce"],
+            "capacity": {"storage": "1Gi"},
+            "local": {"path": "/disk"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
+        },
+    });
+    site.world().create("persistentvolumes", volume);
+    let claim = "persistentvolumeclaims/tenant-shop/member-3-disk-1";
+    site.world()
+        .merge(claim, json!({"spec": {"volumeName": "disk"}}));
+    site.world().remove("pods/tenant-shop/member-3");
+    leader.try_pass().await.unwrap();
+    assert_eq!(site.damage(), "", "its machine may come back");
+
+    let status = site.get("nodes//n3")["status"].clone();
+    site.world().remove("nodes//n3");
+    leader.try_pass().await.unwrap();
+    let damage = site.damage();
+    assert!(damage.contains("its node n3 was deleted"), "{damage}");
+    assert!(damage.contains("add one to the host"), "{damage}");
+
+    site.world()
+        .create("nodes", json!({"metadata": {"name": "n4"}}));
+    site.world().merge("nodes//n4", json!({"status": status}));
+    leader.try_pass().await.unwrap();
+    assert!(site.damage().contains("no answer"), "{}", site.damage());
 }
 
 #[tokio::test]
