@@ -184,16 +184,16 @@ async fn an_outage_is_told_once_although_the_leader_dies() {
         let past = messages.iter().filter_map(|it| it["past"].as_array());
         past.flatten().map(|it| it["reason"].clone()).collect()
     };
-    sleep(DELAY).await;
+    sleep(Duration::from_secs(15)).await;
     assert_eq!(told(), [""; 0]);
 
     // All machines are frozen. The leader that learns of it dies before the receiver answers.
     outside.is_hanging.set(true);
     tokio::time::advance(DELAY).await;
-    sleep(DELAY).await;
+    sleep(Duration::from_secs(15)).await;
     let leader = hosts.iter().position(Host::is_leading).unwrap();
     drop(hosts.remove(leader));
     outside.is_hanging.set(false);
-    sleep(4 * DELAY).await;
+    sleep(DELAY).await;
     assert_eq!(told(), ["ClusterWasDown"]);
 }
