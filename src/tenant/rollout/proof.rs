@@ -99,7 +99,7 @@ impl Proof {
                     format!("pod {} has restarted", name_of(pod)),
                     code.map(|it| format!("exit code {it}")).unwrap_or_default(),
                     text(&end["reason"]).to_owned(),
-                    text(&end["message"]).trim().to_owned(),
+                    last_lines(text(&end["message"])),
                 ];
                 let words: Vec<_> = words.into_iter().filter(|it| !it.is_empty()).collect();
                 words.join(": ")
@@ -152,6 +152,12 @@ pub fn started(members: &[Member], pods: &Pods, host: &Host) -> BTreeSet<usize> 
     };
     let all = placed(members, pods, host);
     all.filter(has_started).map(|it| it.index).collect()
+}
+
+/// The end of a log, in one line. A panic takes three.
+fn last_lines(log: &str) -> String {
+    let lines: Vec<_> = log.trim().lines().collect();
+    lines[lines.len().saturating_sub(3)..].join(" ")
 }
 
 fn is_older(time: Timestamp, length: Duration, now: Timestamp) -> bool {
