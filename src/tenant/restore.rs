@@ -7,7 +7,8 @@ use clap::Args;
 use kagero_client::client::Client;
 use kagero_client::outcome::Outcome;
 use kagero_client::output::{print, print_stderr};
-use kagero_client::wait::{self, not_yet};
+use kagero_client::wait::{self, TimedOut, not_yet};
+use kagero_records::tenants::TenantStatus;
 use kagero_resource::kept_tenants::{KEPT_DAYS, Marker};
 use serde_json::{Value, json};
 
@@ -50,13 +51,13 @@ impl RestoreArgs {
         // The record says that the tenant has served, so no member founds an empty cluster: an answer is the old state.
         let answer = async {
             let spec = order.read().await?.with_context(|| name.unknown())?.1.spec;
-            let status = order.carry_out(Some(&spec), spec.clone()).await?;
+            order.carry_out(Some(&spec), spec.clone()).await?;
             let tenant = Tenant::load(client, name).await?;
             let (server, answer) = address::reach(client, &tenant, order.deadline()).await?;
             answer.with_context(|| name.unreachable())?;
-            anyhow::Ok((tenant, status, server))
+            anyhow::Ok((tenant, server))
         };
-        let (tenant, status, server) = Box::pin(answer).await.with_context(|| {
+        let (tenant, server) = Box::pin(answer).await.with_context(|| {
             format!("{name} is not back yet; it never starts empty. Mend the cause, and run `kagero tenant set {name}`")
         })?;
         print(format!(
@@ -68,7 +69,7 @@ impl RestoreArgs {
             ));
         }
         let mut outcome = Outcome::default();
-        check_members(&tenant, &status, &mut outcome);
+        check_members(&tenant, &await_members(&order).await?, &mut outcome);
         let nested = order.wait_for_nested().await;
         outcome.check("its nested nodes", nested, "See `kagero tenant list`");
         outcome.finish()
@@ -97,6 +98,22 @@ async fn await_deletion(order: &Order<'_>) -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+/// The status once all members are ready, or when the time is over. A majority serves sooner.
+async fn await_members(order: &Order<'_>) -> anyhow::Result<TenantStatus> {
+    let read = async || {
+        let (_, tenant) = order.read().await?.with_context(|| order.name.unknown())?;
+        anyhow::Ok(tenant.status)
+    };
+    let whole = wait::until(order.deadline(), async || match read().await? {
+        status if status.ready_members < status.members => not_yet("not all members are ready"),
+        status => Ok(status),
+    });
+    match whole.await {
+        Err(error) if error.is::<TimedOut>() => read().await,
+        result => result,
+    }
 }
 
 /// Never guesses: the newest may be an empty namesake.
