@@ -54,6 +54,7 @@ mod patch;
 mod pod_range;
 mod policies;
 mod priority;
+mod reach;
 mod registration;
 mod resize;
 mod runtime_class;

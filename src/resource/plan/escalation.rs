@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use kagero_store::View;
 use serde_json::Value;
 
-use super::Context;
+use super::{Context, reach};
 use crate::cache::addresses::has_range_in;
 use crate::kinds::registry;
 use crate::rbac::{self, Access, GROUP, Policy, RoleRef, Rule, User};
@@ -24,7 +24,7 @@ const TENANT_WRITES: [(&str, &str, &str); 7] = [
     ("patch", "networking.k8s.io", "networkpolicies"),
 ];
 
-/// Checks a role, a binding, a Service or a Tenant before it is written. `stored` is the stored version of the object, if any.
+/// Checks an object before it is written. `stored` is the stored version of the object, if any.
 pub(super) fn check(
     ctx: &Context<'_>,
     object: &Value,
@@ -33,6 +33,8 @@ pub(super) fn check(
     let Some(user) = ctx.unprivileged_user() else {
         return Ok(());
     };
+    reach::check_global_rules(ctx, object, stored)?;
+    stored.map_or(Ok(()), |stored| reach::spare_alarm(ctx, stored))?;
     if ctx.kind.built_in_kind() == "Tenant" {
         return check_tenant(ctx, &user, object, &TENANT_WRITES);
     }
@@ -98,8 +100,9 @@ pub(super) fn check(
         .map_err(forbidden)
 }
 
-/// Refuses the deletion of a Tenant unless the user may delete its namespace.
+/// Checks an object before it is deleted. For a Tenant, the user must be allowed to delete its namespace.
 pub(super) fn check_deletion(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
+    reach::spare_alarm(ctx, object)?;
     let user = (ctx.kind.built_in_kind() == "Tenant").then(|| ctx.unprivileged_user());
     user.flatten().map_or(Ok(()), |user| {
         check_tenant(ctx, &user, object, &[("delete", "", "namespaces")])

@@ -41,6 +41,7 @@ pub(super) fn check_and_store(
     inputs: &PlanInputs<'_>,
 ) -> Result<Plan, Status> {
     let current = &stored.object;
+    super::reach::check_global_rules(ctx, object, Some(current))?;
     if may_have_new_errors(ctx, object, current) {
         refuse_new_errors(ctx, current, object)?;
     }

@@ -15,6 +15,7 @@ mod owners;
 mod patch;
 mod pod_range;
 mod priority;
+mod reach;
 mod registration;
 mod requests;
 mod resize;

@@ -73,7 +73,7 @@ pub struct GlobalRule {
     pub name: String,
 }
 
-/// Whether a rule in this namespace counts for all namespaces. Otherwise anybody with a namespace could close all sites.
+/// Whether a rule in this namespace counts for all namespaces. `plan/reach.rs` says who may write one there.
 pub fn is_controllers_namespace(name: &str) -> bool {
     matches!(name, "kube-system" | "nginx") || name.contains("ingress") || name.contains("traefik")
 }
