@@ -233,6 +233,27 @@ impl Folders {
         })
     }
 
+    /// Keeps `folder` from being applied and pruned, also if it has left the repository.
+    pub(super) fn fail(&mut self, folder: &str, why: &str) {
+        let obstacle = Obstacle::Broken(format!("{folder}: {why}"));
+        self.obstacles.insert(folder.to_owned(), obstacle);
+        let parts = &mut self.set.parts;
+        match parts.iter_mut().find(|it| it.name == folder) {
+            Some(Part { content, .. }) => {
+                if let Ok(objects) = content {
+                    *content = Err(objects.iter().map(|it| it.reference.clone()).collect());
+                }
+            }
+            None => parts.push(Part {
+                name: folder.to_owned(),
+                content: Err(Vec::new()),
+                has_changed: false,
+                was_complete: true,
+                is_settled: false,
+            }),
+        }
+    }
+
     /// Notes with which files `folder` has its problem, so that a later pass knows whether it has changed.
     pub fn note_failure(&self, folder: &mut Folder) {
         if self.set.is_pruning_due {

@@ -1,10 +1,12 @@
 //! [`Memory`]: what the cluster stores of the tools' work, so that it outlives a leader and a removed chart.
 //!
-//! - An *output* is stored before any of it is applied, under the hash of its inputs. It goes when no folder needs it.
+//! - An *output* is stored before any of it is applied, under the hash of its inputs. It goes when no folder needs it,
+//!   and is outdated when a value changes that its chart has looked up.
 //! - An object with random values is *remembered* before it is pruned. That goes when the object is back, or when the
 //!   claims are gone that its values may open.
 
 mod item;
+mod looked_up;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,12 +17,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::item::Item;
+use self::looked_up::LookedUp;
 use super::MARKER_NAMESPACE;
-use super::folders::Folders;
+use super::folders::{Folders, Obstacle};
 use super::printed::Printed;
 use super::rendering::{Images, Rendering, Results};
 use crate::api::{Api, take, text};
-use crate::inventory::Inventory;
 use crate::kinds::Kinds;
 use crate::parts::{Outcome, Parts};
 use crate::report::Identity;
@@ -35,11 +37,13 @@ const REMEMBERED: &str = "remembered";
 pub struct Memory {
     images: Images,
     outputs: Vec<Output>,
+    /// The names of the outputs whose charts must run again.
+    outdated: BTreeSet<String>,
     remembered: Vec<Remembered>,
 }
 
 /// The outputs that are yet to be stored.
-pub struct Additions(Vec<Output>);
+pub struct Additions(Vec<(Arc<Rendering>, Output)>);
 
 type Output = Item<AboutOutput, Printed>;
 type Remembered = Item<AboutObject, Value>;
@@ -53,13 +57,15 @@ struct AboutOutput {
     release: String,
     /// The folder's objects with random values.
     drawn: Vec<Reference>,
+    #[serde(default)]
+    looked_up: Vec<LookedUp>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct AboutObject {
     folder: String,
     object: Reference,
-    /// The claims in its folder's namespaces when it was pruned, except for those of other folders.
+    /// The claims in its folder's namespaces when it was pruned. Another folder may declare them.
     claims: Vec<Reference>,
 }
 
@@ -81,9 +87,18 @@ impl Memory {
     /// Reads it. Only the output of these `images` counts.
     pub async fn load(api: &dyn Api, images: &Images) -> Result<Self, Status> {
         let secrets = item::list(api).await?;
+        let (outputs, mut outdated) = (Output::among(&secrets, RENDERED), BTreeSet::new());
+        for output in outputs.iter().filter(|it| it.has_content()) {
+            for object in &output.about.looked_up {
+                if object.has_changed(api).await? {
+                    outdated.insert(output.name.clone());
+                }
+            }
+        }
         Ok(Self {
             images: images.clone(),
-            outputs: Item::among(&secrets, RENDERED),
+            outputs,
+            outdated,
             remembered: Item::among(&secrets, REMEMBERED),
         })
     }
@@ -91,7 +106,8 @@ impl Memory {
     /// The stored output of `rendering`.
     pub fn output(&self, rendering: &Rendering) -> Option<&Arc<Printed>> {
         let name = self.name_of(rendering);
-        self.outputs.iter().find(|it| it.name == name)?.content()
+        let mut valid = (self.outputs.iter()).filter(|it| !self.outdated.contains(&it.name));
+        valid.find(|it| it.name == name)?.content()
     }
 
     /// The stored output of the same files in other surroundings, if `new` only draws anew. So a new kind in the cluster or
@@ -125,8 +141,9 @@ impl Memory {
     pub fn additions(&self, folders: &mut Folders, results: &Results) -> Additions {
         let mut additions = Vec::new();
         for rendering in (folders.renderings.iter()).filter(|it| self.output(it).is_none()) {
-            let (Some(Ok(printed)), Some(objects)) = (
+            let (Some(Ok(printed)), Some(Ok(latest)), Some(objects)) = (
                 results.get(rendering),
+                results.ended.get(rendering),
                 objects_of(&folders.set, &rendering.folder),
             ) else {
                 continue;
@@ -140,6 +157,7 @@ impl Memory {
                 source: rendering.source_hash(),
                 release: rendering.release.clone(),
                 drawn: drawn.map(|it| it.reference.clone()).collect(),
+                looked_up: LookedUp::all(latest, objects),
             };
             let output = Item::new(RENDERED, self.name_of(rendering), about, &*printed);
             if !output.has_content() {
@@ -148,53 +166,70 @@ impl Memory {
                     rendering.folder
                 ));
             }
-            additions.push(output);
+            additions.push((rendering.clone(), output));
         }
         Additions(additions)
     }
 
-    /// Stores what must outlive the pass over `folders`, which follows.
+    /// Stores what must outlive the pass over `folders`, which follows, and fails each folder for which it cannot.
+    /// Returns the renderings that are needed and not stored.
     pub async fn store(
         &self,
         api: &dyn Api,
-        folders: &Folders,
+        folders: &mut Folders,
         Additions(additions): Additions,
-    ) -> Result<(), Status> {
-        for output in additions {
-            output.save(api, &self.outputs).await?;
+    ) -> BTreeSet<Arc<Rendering>> {
+        let mut unstored = folders.renderings.clone();
+        unstored.retain(|it| self.output(it).is_none());
+        for (rendering, output) in additions {
+            if let Err(Status { message, .. }) = output.save(api, &self.outputs).await {
+                let why =
+                    format!("its output cannot be stored as a Secret in kube-system: {message}");
+                folders.fail(&rendering.folder, &why);
+            } else if output.has_content() {
+                unstored.remove(&rendering);
+            }
         }
-        let retired = self.retired(folders);
-        if retired.is_empty() {
-            return Ok(());
-        }
-        let (id, declared) = (&folders.set.id, declared(&folders.set));
-        let inventory = Inventory::load(api, id).await;
-        let inventory = inventory.map_err(|problem| Status::internal(problem.to_string()))?;
         let mut drawn = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for about in retired.iter().map(|it| &it.about) {
+        for about in self.retired(folders).into_iter().map(|it| &it.about) {
             let objects = about.drawn.iter().map(|it| (it.identity(), it));
             drawn.entry(&*about.folder).or_default().extend(objects);
         }
-        for (folder, mut objects) in drawn {
-            let namespaces: BTreeSet<_> = objects.values().map(|it| &*it.namespace).collect();
-            objects.retain(|identity, _| !declared.contains(identity));
-            if objects.is_empty() {
-                continue;
+        for (folder, objects) in drawn {
+            let remembered = self.remember_leaving(api, &folders.set, folder, objects);
+            if let Err(Status { message, .. }) = remembered.await {
+                let why =
+                    format!("its random values cannot be remembered in kube-system: {message}");
+                folders.fail(folder, &why);
             }
-            let mut claims = claims(api).await?;
-            claims.retain(|it| {
-                namespaces.contains(&*it.namespace) && [folder, ""].contains(&inventory.part_of(it))
-            });
-            for object in objects.into_values().filter(|_| !claims.is_empty()) {
-                let live = Kinds::new(api).read(object).await?;
-                if let Some((_, live)) = live.filter(|(_, it)| id.has_written(it)) {
-                    let about = AboutObject {
-                        folder: folder.to_owned(),
-                        object: object.clone(),
-                        claims: claims.clone(),
-                    };
-                    self.remember(api, about, live).await?;
-                }
+        }
+        unstored
+    }
+
+    async fn remember_leaving(
+        &self,
+        api: &dyn Api,
+        set: &Parts,
+        folder: &str,
+        mut drawn: BTreeMap<Identity, &Reference>,
+    ) -> Result<(), Status> {
+        let namespaces: BTreeSet<_> = drawn.values().map(|it| &*it.namespace).collect();
+        let declared = declared(set);
+        drawn.retain(|identity, _| !declared.contains(identity));
+        if drawn.is_empty() {
+            return Ok(());
+        }
+        let mut claims = claims(api).await?;
+        claims.retain(|it| namespaces.contains(&*it.namespace));
+        for object in drawn.into_values().filter(|_| !claims.is_empty()) {
+            let live = Kinds::new(api).read(object).await?;
+            if let Some((_, live)) = live.filter(|(_, it)| set.id.has_written(it)) {
+                let about = AboutObject {
+                    folder: folder.to_owned(),
+                    object: object.clone(),
+                    claims: claims.clone(),
+                };
+                self.remember(api, about, live).await?;
             }
         }
         Ok(())
@@ -217,7 +252,7 @@ impl Memory {
         );
         if !item.has_content() {
             return Err(Status::bad_request(format!(
-                "{} has random values, and is too large to be remembered; save it, and delete it yourself",
+                "{} is too large; save it, and delete it yourself",
                 item.about.object
             )));
         }
@@ -254,6 +289,31 @@ impl Memory {
                 && Kinds::new(api).read(object).await?.is_some();
             if is_back || !claims.iter().any(|it| left.contains(it)) {
                 item.delete(api).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// After the pass over `folders`: an applied one is not done if the pass has changed what its chart has looked up.
+    pub async fn note_outdated(
+        &self,
+        api: &dyn Api,
+        folders: &mut Folders,
+        outcomes: &BTreeMap<String, Outcome>,
+    ) -> Result<(), Status> {
+        let is_applied = |folder| {
+            outcomes
+                .get(folder)
+                .is_some_and(|it| it.problems.is_empty())
+        };
+        let mut charts = (folders.renderings.iter())
+            .filter(|it| it.cluster.is_some() && is_applied(&it.folder))
+            .peekable();
+        if charts.peek().is_some() {
+            let outdated = Self::load(api, &self.images).await?.outdated;
+            for chart in charts.filter(|it| outdated.contains(&self.name_of(it))) {
+                let obstacle = folders.obstacles.entry(chart.folder.clone());
+                obstacle.or_insert(Obstacle::Unrendered);
             }
         }
         Ok(())

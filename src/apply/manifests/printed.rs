@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{file, tree};
+use super::file;
+use super::tree::{self, PARSED_BYTES_MAX};
 use crate::annotations::mark_only_created;
 use crate::target::encode_string_data;
 use crate::{Object, text};
@@ -39,17 +40,11 @@ impl Printed {
         origin: &str,
         bytes_left: &mut usize,
     ) -> Result<Vec<Object>, String> {
-        let parse = |output: &str, bytes_left: &mut usize| {
-            let file = file::parse(output, bytes_left);
-            let file = file.map_err(|error| format!("{origin}: {error}"))?;
-            let mut values: Vec<_> = file.objects.into_iter().map(|(_, it)| it).collect();
-            let secrets = values.iter_mut().filter(|it| it["kind"] == "Secret");
-            secrets.for_each(encode_string_data);
-            Ok::<_, String>(values)
-        };
         let [second, blind] = [&self.second, &self.blind]
             .map(|run| parse(run.as_deref().unwrap_or_default(), &mut bytes_left.clone()));
-        let (second, blind, first) = (second?, blind?, parse(&self.first, bytes_left)?);
+        let [second, blind, first] = [second, blind, parse(&self.first, bytes_left)]
+            .map(|run| run.map_err(|error| format!("{origin}: {error}")));
+        let (second, blind, first) = (second?, blind?, first?);
         let mut objects = Vec::new();
         for (index, value) in first.iter().enumerate() {
             // The name may be random too.
@@ -81,6 +76,18 @@ impl Printed {
         Ok(objects)
     }
 
+    /// Each object that `lookup` has found, with what the chart prints for it, or null.
+    pub(super) fn seen_and_printed(&self) -> impl Iterator<Item = (&Value, Value)> {
+        // An output that cannot be parsed fails its folder in `objects`.
+        let first =
+            (self.seen.first()).and_then(|_| parse(&self.first, &mut { PARSED_BYTES_MAX }).ok());
+        self.seen.iter().map(move |seen| {
+            let mut printed = first.iter().flatten();
+            let own = printed.find(|it| self.seen_as(it) == Some(seen));
+            (seen, own.cloned().unwrap_or_default())
+        })
+    }
+
     /// A chart may leave out the namespace.
     fn seen_as(&self, printed: &Value) -> Option<&Value> {
         let [kind, namespace, name] = name_of(printed);
@@ -89,6 +96,14 @@ impl Printed {
             seen == [kind, namespace, name] || namespace.is_empty() && seen == [kind, seen[1], name]
         })
     }
+}
+
+fn parse(output: &str, bytes_left: &mut usize) -> Result<Vec<Value>, String> {
+    let file = file::parse(output, bytes_left)?;
+    let mut values: Vec<_> = file.objects.into_iter().map(|(_, it)| it).collect();
+    let secrets = values.iter_mut().filter(|it| it["kind"] == "Secret");
+    secrets.for_each(encode_string_data);
+    Ok(values)
 }
 
 /// Makes `other` differ where the chart only repeats what it has looked up, or a checksum of that. Those values are the
@@ -124,6 +139,10 @@ impl Printed {
             second: (first != second).then(|| second.to_owned()),
             ..Self::default()
         }
+    }
+
+    pub(crate) fn having_seen(self, seen: Vec<Value>) -> Self {
+        Self { seen, ..self }
     }
 }
 

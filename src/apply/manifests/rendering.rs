@@ -201,7 +201,7 @@ impl Rendering {
     }
 }
 
-fn hash_of(value: &Value) -> String {
+pub(super) fn hash_of(value: &Value) -> String {
     format!("{:016x}", short_digest(value.to_string().as_bytes()))
 }
 

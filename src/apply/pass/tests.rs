@@ -16,7 +16,8 @@ use jiff::Timestamp;
 use kagero_resource::external_calls::Answers;
 use kagero_resource::schema::document::yaml::{self, Scalars};
 use kagero_resource::{
-    PatchType, PlanInputs, PodSecurity, Precondition, Reply, Request, Status, Verb, plan,
+    PatchType, PlanInputs, PodSecurity, Precondition, Reply, Request, ResourceName, Status, Verb,
+    plan,
 };
 use kagero_store::{Command, ProposalId, Store, View};
 use rand::SeedableRng;
@@ -48,6 +49,8 @@ struct State {
     crash_at: Cell<Option<u64>>,
     /// Whether the planner's refusals lose their messages.
     is_reworded: Cell<bool>,
+    /// The namespace in which no Secret may be written.
+    forbidden: Cell<Option<&'static str>>,
 }
 
 type Cluster = InProcess<State>;
@@ -64,6 +67,11 @@ impl Member for State {
 
     async fn submit(&self, mut request: Request) -> Result<Reply, Status> {
         let view = self.view().await?;
+        if request.resource == ResourceName::new("", "v1", "secrets")
+            && request.namespace.as_deref() == self.forbidden.get()
+        {
+            return Err(Status::new(403, "Forbidden", "no"));
+        }
         let sequence = self.request_count.get() + 1;
         self.request_count.set(sequence);
         let mut inputs = PlanInputs {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::manifests::checkout::Checkout;
-use crate::manifests::folders::{Context, Folders};
+use crate::manifests::folders::{Context, Folders, Obstacle};
 use crate::manifests::memory::Memory;
 use crate::manifests::printed::Printed;
 use crate::manifests::rendering::Images;
@@ -20,6 +20,12 @@ struct Inputs<'a> {
     /// The chart's objects, with `%` for each one's random word. Without any, the repository has no chart.
     chart: &'a [&'a str],
     api_version: &'a str,
+    /// Another object in the chart's folder.
+    beside: Option<&'a str>,
+    /// An object in another folder.
+    elsewhere: Option<&'a str>,
+    /// The Secret that the chart looks up. Its password stands for `@@`.
+    looks_up: Option<&'a str>,
 }
 
 fn chart<'a>(chart: &'a [&'a str]) -> Inputs<'a> {
@@ -46,6 +52,17 @@ impl Cluster {
             tree.files
                 .insert("db/a.yaml".into(), file.to_string().into());
         }
+        (tree.files).extend(inputs.beside.map(|it| ("db/b.yaml".into(), it.into())));
+        (tree.files).extend(
+            inputs
+                .elsewhere
+                .map(|it| ("plain/b.yaml".into(), it.into())),
+        );
+        let seen = (inputs.looks_up).map(|it| self.stored(&format!("secrets/default/{it}")));
+        let seen = Vec::from_iter(seen.filter(|it| !it.is_null()));
+        let found = seen
+            .first()
+            .map_or("bm9uZQ==", |it| text(&it["data"]["password"]));
         let (checkout, mut context) = (Checkout::of(tree.into()), Context::default());
         let memory = Arc::new(Memory::load(self, &Images::default()).await.unwrap());
         context.results.memory = memory.clone();
@@ -57,7 +74,7 @@ impl Cluster {
                         let seed = format!("{} {run} {index}", self.0.request_count.get());
                         let word = format!("{:o}", kagero_trust::short_digest(seed.as_bytes()));
                         let word: String = word.bytes().map(|it| char::from(it + 60)).collect();
-                        format!("---\n{}\n", text.replace('%', &word))
+                        format!("---\n{}\n", text.replace('%', &word).replace("@@", found))
                     };
                     inputs
                         .chart
@@ -66,20 +83,28 @@ impl Cluster {
                         .map(print)
                         .collect::<String>()
                 });
-                let printed = Printed::of_runs(&first, &second);
+                let printed = Printed::of_runs(&first, &second).having_seen(seen.clone());
                 context.results.ended.insert(rendering, Ok(printed.into()));
             }
         }
         let mut folders = Folders::read(&checkout, &context).unwrap();
         assert_eq!(folders.obstacles, [].into());
         let additions = memory.additions(&mut folders, &context.results);
-        memory.store(self, &folders, additions).await.unwrap();
+        memory.store(self, &mut folders, additions).await;
         let outcomes = folders.set.apply(self).await.unwrap();
         memory.collect(self, &folders, &outcomes).await.unwrap();
+        memory
+            .note_outdated(self, &mut folders, &outcomes)
+            .await
+            .unwrap();
         let problems = outcomes.values().flat_map(|it| &it.problems);
+        let obstacles = folders.obstacles.values().map(|it| match it {
+            Obstacle::Unrendered => "rendering".to_owned(),
+            Obstacle::Broken(why) => why.clone(),
+        });
         (
             !context.results.ended.is_empty(),
-            problems.map(ToString::to_string).collect(),
+            problems.map(ToString::to_string).chain(obstacles).collect(),
         )
     }
 
@@ -176,4 +201,93 @@ async fn a_removed_chart_is_remembered_while_its_claims_stay() {
     cluster.delete(&claim).await;
     cluster.follow(chart(&[])).await;
     assert_eq!(cluster.count(STORED), 0);
+}
+
+#[tokio::test]
+async fn a_password_is_remembered_for_the_claim_of_another_folder() {
+    let cluster = Cluster::for_charts().await;
+    let mut inputs = chart(&[PASSWORD]);
+    inputs.elsewhere = Some(CLAIM);
+    cluster.follow(inputs).await;
+    let password = cluster.password();
+    cluster
+        .follow(Inputs {
+            chart: &[],
+            ..inputs
+        })
+        .await;
+    assert_eq!(cluster.password(), Value::Null);
+    cluster.follow(inputs).await;
+    assert_eq!(cluster.password(), password);
+}
+
+#[tokio::test]
+async fn a_chart_runs_again_when_what_it_has_looked_up_changes() {
+    let secret = |name, value| {
+        format!(
+            "{{apiVersion: v1, kind: Secret, metadata: {{name: {name}}}, data: {{password: '{value}'}}}}"
+        )
+    };
+    let [old, new] = ["b2xk", "bmV3"].map(|it| secret("source", it));
+    let (cluster, copy) = (Cluster::for_charts().await, secret("db", "@@"));
+    let mut inputs = Inputs {
+        beside: Some(&old),
+        looks_up: Some("source"),
+        ..Inputs::default()
+    };
+    cluster.follow(inputs).await;
+    let objects = [&*copy];
+    inputs.chart = &objects;
+    assert_eq!(cluster.follow(inputs).await, (true, String::new()));
+    assert_eq!(cluster.password(), "b2xk");
+
+    inputs.beside = Some(&new);
+    assert_eq!(cluster.follow(inputs).await, (false, "rendering".into()));
+    assert_eq!(cluster.follow(inputs).await, (true, String::new()));
+    assert_eq!(cluster.password(), "bmV3");
+    assert_eq!(cluster.follow(inputs).await, (false, String::new()));
+}
+
+#[tokio::test]
+async fn a_chart_runs_again_for_a_password_by_hand_but_not_for_its_own_write() {
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: db}, data: {password: '@@'}, stringData: {user: a}}";
+    let (cluster, changed) = (
+        Cluster::for_charts().await,
+        secret.replace("user: a", "user: b"),
+    );
+    let copy = "{apiVersion: v1, kind: Secret, metadata: {name: copy}, data: {a: '@@'}}";
+    let (first, second) = ([secret], [&*changed, copy]);
+    let mut inputs = chart(&first);
+    inputs.looks_up = Some("db");
+    cluster.follow(inputs).await;
+    inputs.chart = &second;
+    assert_eq!(cluster.follow(inputs).await, (true, String::new()));
+    assert_eq!(cluster.follow(inputs).await, (false, String::new()));
+
+    let patch = json!({"data": {"password": "bmV3"}});
+    cluster.patch(&in_default(secret), patch).await;
+    assert_eq!(cluster.follow(inputs).await, (true, String::new()));
+    assert_eq!(cluster.stored("secrets/default/copy")["data"]["a"], "bmV3");
+    assert_eq!(cluster.follow(inputs).await, (false, String::new()));
+}
+
+#[tokio::test]
+async fn what_cannot_be_stored_fails_only_its_own_folder() {
+    let cluster = Cluster::for_charts().await;
+    cluster.follow(chart(&[PASSWORD, CLAIM])).await;
+    let password = cluster.password();
+    cluster.0.forbidden.set(Some("kube-system"));
+    for (objects, cause) in [(&[PASSWORD, WEB][..], "stored"), (&[], "remembered")] {
+        cluster.delete(&in_default(SETTINGS)).await;
+        let (_, problems) = cluster.follow(chart(objects)).await;
+        assert!(
+            problems.starts_with("db: ") && problems.contains(cause),
+            "{problems}"
+        );
+        assert_eq!(cluster.count("configmaps/default/"), 1);
+        assert_eq!(
+            (cluster.password(), cluster.count("deployments/")),
+            (password.clone(), 0)
+        );
+    }
 }

@@ -147,3 +147,47 @@ async fn the_pods_of_a_pruned_workload_hold_nothing() {
         );
     }
 }
+
+/// A login that may not list pods.
+struct WithoutPods<'a>(&'a Cluster);
+
+#[async_trait(?Send)]
+impl Api for WithoutPods<'_> {
+    async fn get(
+        &self,
+        resource: &ResourceName,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Value>, Status> {
+        self.0.get(resource, namespace, name).await
+    }
+
+    async fn list(&self, resource: &ResourceName, namespace: &str) -> Result<Vec<Value>, Status> {
+        if *resource == ResourceName::new("", "v1", "pods") {
+            return Err(Status::new(403, "Forbidden", "pods is forbidden"));
+        }
+        self.0.list(resource, namespace).await
+    }
+
+    async fn find_kind(&self, group: &str, kind: &str) -> Result<Vec<api::Resource>, Status> {
+        self.0.find_kind(group, kind).await
+    }
+
+    async fn write(&self, request: Request) -> Result<api::Written, Status> {
+        self.0.write(request).await
+    }
+}
+
+#[tokio::test]
+async fn who_cannot_see_the_pods_prunes_only_what_none_can_need() {
+    let cluster = Cluster::with(&[SHOP, SETTINGS, SERVICE]).await;
+    let report = apply(&WithoutPods(&cluster), &set(&[SHOP]).unwrap())
+        .await
+        .unwrap();
+    assert_eq!(changes(&report), ["Deleted Service"]);
+    let [held] = &report.held[..] else {
+        panic!("{:?}", report.held);
+    };
+    assert!(held.message.ends_with("pods is forbidden"), "{held}");
+    assert_eq!(cluster.apply(&[SHOP]).await, ["Deleted ConfigMap"]);
+}

@@ -56,16 +56,8 @@ impl Pass<'_> {
         };
         let read = workers.compute(read).await;
         let (mut folders, additions) = read.map_err(|panic| panic.to_string())??;
-        let renderings = folders.renderings.iter();
-        let unstored = renderings.filter(|it| memory.output(it).is_none());
-        self.renderer.want(unstored.cloned().collect());
-        let stored = memory.store(&api, &folders, additions).await;
-        stored.map_err(|status| {
-            format!(
-                "the output of Kustomize and Helm cannot be stored as Secrets in kube-system: {}",
-                status.message
-            )
-        })?;
+        let unstored = memory.store(&api, &mut folders, additions).await;
+        self.renderer.want(unstored);
         for part in &mut folders.set.parts {
             let before = self.folder_before(&part.name);
             part.is_settled = self.is_retry
@@ -78,6 +70,8 @@ impl Pass<'_> {
         if let Err(status) = memory.collect(&api, &folders, &outcomes).await {
             tracing::warn!(%status, "--manifests: stored output that is not needed stays until the next pass");
         }
+        let noted = memory.note_outdated(&api, &mut folders, &outcomes).await;
+        noted.map_err(|status| status.message)?;
         let is_refused = outcomes
             .values()
             .flat_map(|it| &it.problems)
