@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use kagero_resource::cache::events::is_alarm;
 use kagero_resource::cache::split_key;
 use kagero_resource::{Deletion, ObjectKey, Request, ResourceName, Verb, Writer};
 use kagero_store as store;
@@ -35,6 +36,8 @@ const WRITER: Writer = Writer {
 pub struct EventTtl {
     by_age: BTreeSet<(Timestamp, ObjectKey)>,
     last_seen: BTreeMap<ObjectKey, Timestamp>,
+    /// Those that a flood pushes out last.
+    alarms: BTreeSet<ObjectKey>,
 }
 
 #[derive(Deserialize)]
@@ -81,10 +84,15 @@ impl EventTtl {
     /// the same requests until the Events are gone.
     pub fn sweep(&self, now: Timestamp) -> Vec<Request> {
         let excess = self.by_age.len().saturating_sub(EVENTS_MAX);
-        let events = self.by_age.iter().enumerate();
-        let expired =
-            events.take_while(|(index, (seen_at, _))| *index < excess || is_expired(*seen_at, now));
-        let deletes = expired.map(|(_, (_, key))| {
+        let expired = self.by_age.iter().take_while(|it| is_expired(it.0, now));
+        let expired_count = expired.clone().count();
+        let young = self.by_age.iter().skip(expired_count);
+        let plain = young.clone().filter(|it| !self.alarms.contains(&it.1));
+        let alarms = young.filter(|it| self.alarms.contains(&it.1));
+        let surplus = plain
+            .chain(alarms)
+            .take(excess.saturating_sub(expired_count));
+        let deletes = expired.chain(surplus).map(|(_, key)| {
             let verb = Verb::Delete(Deletion::default());
             let events = ResourceName::new("", "v1", "events");
             WRITER.request(events, &key.namespace, Some(&key.name), verb)
@@ -98,6 +106,7 @@ impl EventTtl {
         };
         if let Some(old_seen_at) = self.last_seen.remove(&key) {
             self.by_age.remove(&(old_seen_at, key.clone()));
+            self.alarms.remove(&key);
         }
         let Some(record) = &change.current else {
             return;
@@ -114,6 +123,7 @@ impl EventTtl {
         let seen_at = times.and_then(|times| updated_at.or_else(|| last_seen(&times, now)));
         let seen_at = seen_at.unwrap_or(Timestamp::UNIX_EPOCH);
         self.by_age.insert((seen_at, key.clone()));
+        self.alarms.extend(is_alarm(record).then(|| key.clone()));
         self.last_seen.insert(key, seen_at);
     }
 }
@@ -163,6 +173,23 @@ mod tests {
         record.value = Bytes::from(value.to_string());
         observe(&mut ttl, &[event("old", None), held], NEXT_DAY);
         assert_eq!(names_to_delete(&ttl, NEXT_DAY), ["old"]);
+    }
+
+    #[test]
+    fn a_flood_does_not_push_out_a_nodes_alarm() {
+        let mut alarm = event("alarm", None);
+        let value =
+            json!({"metadata": {}, "type": "Warning", "lastTimestamp": "2026-01-01T23:30:00Z"});
+        alarm.current.as_mut().unwrap().value = Bytes::from(value.to_string());
+        let flood = (0..EVENTS_MAX).map(|index| event(&format!("e{index}"), Some(NEXT_DAY)));
+        let mut ttl = EventTtl::default();
+        observe(
+            &mut ttl,
+            &flood.chain([alarm]).collect::<Vec<_>>(),
+            NEXT_DAY,
+        );
+        assert_eq!(names_to_delete(&ttl, NEXT_DAY), ["e0"]);
+        assert_eq!(names_to_delete(&ttl, "2026-01-02T00:31:00Z"), ["alarm"]);
     }
 
     const NEXT_DAY: &str = "2026-01-02T00:00:00Z";
