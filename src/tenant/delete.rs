@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::kept::{DELETED_MAX, Shelf, date, uid};
 use crate::objects::{NAMESPACES, Objects, TENANTS};
 use crate::record::{Name, Tenant};
-use crate::restore::choose;
+use crate::restore::{Return, choose};
 use crate::{address, has_finalizer, is_deleted, name_of};
 
 /// Twice the pods' grace period.
@@ -89,11 +89,18 @@ impl DeleteArgs {
         match Shelf::read(client, name).await {
             Ok(mut shelf) => match find(&shelf) {
                 Some((id, _)) if self.forget => shelf.forget(&id).await?,
-                Some((_, marker)) if marker.deleted_at.is_some() && !marker.secrets.is_empty() => {
-                    print_stderr(format_args!(
-                        "Until {}, `kagero tenant restore {name}` brings it back. `kagero tenant forget {name}` erases its disks and its secret",
-                        date(marker.until())
-                    ));
+                Some((id, marker)) if marker.deleted_at.is_some() && !marker.secrets.is_empty() => {
+                    let until = date(marker.until());
+                    print_stderr(
+                        match Box::pin(Return::prepare(&shelf, id, marker, true)).await {
+                            Ok(_) => format!(
+                                "Until {until}, `kagero tenant restore {name}` brings it back. `kagero tenant forget {name}` erases its disks and its secret"
+                            ),
+                            Err(error) => format!(
+                                "warning: its secret is kept until {until}, but `restore` would fail: {error:#}"
+                            ),
+                        },
+                    );
                 }
                 _ => {}
             },

@@ -208,6 +208,28 @@ impl<'a> Shelf<'a> {
         Ok(())
     }
 
+    /// Lets a claim take the volume of its deleted namesake, if the marker has that. The claim must exist first: any
+    /// tenant of this name would bind a volume that is free.
+    pub async fn hand_over(&self, namespace: &Value, claim: &Value) -> anyhow::Result<()> {
+        let name = text(&claim["spec"]["volumeName"]);
+        let marker = self.of_namespace(namespace);
+        if marker
+            .and_then(|it| it.1.volumes.get(name_of(claim)))
+            .is_none_or(|it| it != name)
+        {
+            return Ok(());
+        }
+        let volume = self.cluster().get(VOLUMES, name).await?.unwrap_or_default();
+        let owner = &volume["spec"]["claimRef"];
+        if owner["name"] == name_of(claim)
+            && owner["uid"].as_str().is_some_and(|it| it != uid(claim))
+        {
+            let free = json!({"spec": {"claimRef": {"uid": null, "resourceVersion": null}}});
+            self.cluster().merge(VOLUMES, name, free).await?;
+        }
+        Ok(())
+    }
+
     /// Undoes [`Self::retain`] for the tenant `id`, which erases a volume without a claim.
     pub async fn release(&self, id: &str, volume: &str) -> anyhow::Result<()> {
         let mut others = self.markers.iter().filter(|it| it.0 != id);

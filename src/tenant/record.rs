@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Toleration;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::address::Door;
-use crate::objects::{CONFIG_MAPS, NAMESPACES, Objects, SECRETS};
+use crate::objects::{CONFIG_MAPS, NAMESPACES, Objects, SECRETS, TENANTS};
 use crate::plan::Plan;
 use crate::rollout::Rollout;
 use crate::rollout::proof::Proof;
@@ -176,6 +176,23 @@ pub async fn secret_data(
         );
     }
     Ok(Some(data))
+}
+
+/// The text of a value in a Secret's `data`.
+pub fn decoded(value: &Value) -> Option<String> {
+    String::from_utf8(STANDARD.decode(text(value)).ok()?).ok()
+}
+
+/// The fingerprints of a secret's keys. Each step of a rotation keeps one of them.
+pub fn fingerprints(secret: &ClusterSecret) -> Vec<String> {
+    let keys = secret.split();
+    keys.iter().map(ClusterSecret::fingerprint).collect()
+}
+
+/// The same for the Secret [`SECRET`]; none if it holds no secret.
+pub fn keys_of(object: &Value) -> Vec<String> {
+    let secret = decoded(&object["data"][SECRET]).and_then(|it| ClusterSecret::parse(&it).ok());
+    secret.as_ref().map(fingerprints).unwrap_or_default()
 }
 
 /// Turns 404 into `None`.
@@ -362,7 +379,14 @@ impl Tenant {
         let own = name.objects(api);
         let (namespace, stored, secret) =
             futures::try_join!(name.find(api), Stored::read(&own), name.secret(&own))?;
-        namespace.with_context(|| name.unknown())?;
+        if namespace.is_none() {
+            let tenant = Objects::of_cluster(api).get(TENANTS, name.as_str()).await?;
+            let tenant = tenant.with_context(|| name.unknown())?;
+            bail!(
+                "{name} does not run: {}",
+                text(&tenant["status"]["message"])
+            );
+        }
         let Stored { record, keeping } = stored
             .filter(|it| it.record.is_founded)
             .with_context(|| name.unfinished())?;

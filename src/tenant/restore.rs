@@ -7,8 +7,8 @@ use clap::Args;
 use kagero_client::client::Client;
 use kagero_client::outcome::Outcome;
 use kagero_client::output::{print, print_stderr};
-use kagero_client::wait::{self, TimedOut, not_yet};
-use kagero_records::tenants::TenantStatus;
+use kagero_client::wait::{self, Deadline, TimedOut, not_yet};
+use kagero_records::tenants::{Phase, TenantObject, TenantStatus};
 use kagero_resource::kept_tenants::{KEPT_DAYS, Marker};
 use serde_json::{Value, json};
 
@@ -23,6 +23,8 @@ use crate::order::{Order, check_host};
 use crate::record::{RECORD, ROLE_LABEL, SECRET, Stored, Tenant};
 use crate::template::MEMBER;
 use crate::{is_deleted, items, name_of, text};
+
+const AWAIT_SECRET: &str = "awaitSecret";
 
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
@@ -46,6 +48,7 @@ impl RestoreArgs {
         let plan = Return::prepare(&shelf, id, marker, self.new_address);
         let plan = Box::pin(plan).await?;
         let (has_moved, source) = (plan.has_moved, plan.source());
+        Box::pin(plan.await_leader(&shelf, order.deadline())).await?;
         Box::pin(plan.carry_out(&mut shelf)).await?;
 
         // The record says that the tenant has served, so no member founds an empty cluster: an answer is the old state.
@@ -202,7 +205,7 @@ impl Return {
         };
         ensure!(
             plan.has_member_disk() || stored.record.snapshots.is_some(),
-            "{name} cannot return: its members' disks are gone, and it had no --snapshots. Bring back their machines, or run `kagero tenant forget {name}`"
+            "{name} cannot return: its members' disks are gone, and it had no --snapshots. Bring back their machines. A folder that has outlived its volume appears in `kubectl get pv` within 5 minutes, as found-…"
         );
         ensure!(
             may_move || taken.is_empty(),
@@ -226,14 +229,46 @@ impl Return {
         }
     }
 
+    /// Makes the Tenant, and waits until the leader holds it back. One of c41cf81e would found an empty tenant in the
+    /// place of the kept one, so the Tenant awaits its secret meanwhile.
+    pub async fn await_leader(&self, shelf: &Shelf<'_>, deadline: Deadline) -> anyhow::Result<()> {
+        let (name, cluster) = (shelf.name, shelf.cluster());
+        if name
+            .objects(cluster.api)
+            .get(CONFIG_MAPS, RECORD)
+            .await?
+            .is_some()
+        {
+            return Ok(());
+        }
+        let mut tenant = self.keepsake.tenant.clone();
+        tenant["spec"][AWAIT_SECRET] = true.into();
+        cluster.ensure(TENANTS, tenant).await?;
+        let read = async || {
+            let object = cluster.get(TENANTS, name.as_str()).await?;
+            let tenant: TenantObject =
+                serde_json::from_value(object.with_context(|| name.unknown())?)?;
+            anyhow::Ok(tenant.status.phase)
+        };
+        let phase = wait::until(deadline, async || match read().await? {
+            Some(phase) => Ok(phase),
+            None => not_yet("the host's leader has not seen the Tenant"),
+        });
+        ensure!(
+            phase.await? == Phase::Waiting,
+            "{name} stays deleted, because the host's leader would found an empty tenant: upgrade the host first. If you have done that, run `kagero tenant delete {name}`, and repeat this"
+        );
+        Ok(())
+    }
+
     pub async fn carry_out(self, shelf: &mut Shelf<'_>) -> anyhow::Result<()> {
         let (name, cluster, keepsake) = (shelf.name, shelf.cluster(), self.keepsake);
         let own = name.objects(cluster.api);
-        cluster.ensure(TENANTS, keepsake.tenant.clone()).await?;
         // Git may have made it anew, without the fields that commands had set.
         let present = cluster.get(TENANTS, name.as_str()).await?;
         let mut spec = keepsake.tenant["spec"].clone();
         overlay(&mut spec, &present.unwrap_or_default()["spec"]);
+        spec[AWAIT_SECRET] = keepsake.tenant["spec"][AWAIT_SECRET].clone();
         cluster
             .merge(TENANTS, name.as_str(), json!({"spec": spec}))
             .await?;
@@ -244,7 +279,7 @@ impl Return {
             namespace_uid: uid(&namespace).to_owned(),
             ..self.marker
         };
-        // The leader would give a claim its lost volume again.
+        // The leader gives each claim the volume that the marker has.
         for (claim, volume) in marker.volumes.clone() {
             if keepsake.claims.iter().all(|it| name_of(it) != claim) {
                 shelf.release(&self.id, &volume).await?;
@@ -255,13 +290,6 @@ impl Return {
 
         for image in &keepsake.images {
             images::put_back(cluster.api, image, &namespace).await?;
-        }
-        for claim in &keepsake.claims {
-            if own.get(CLAIMS, name_of(claim)).await?.is_none() {
-                let free = json!({"spec": {"claimRef": {"uid": null, "resourceVersion": null}}});
-                let volume = text(&claim["spec"]["volumeName"]);
-                cluster.merge(VOLUMES, volume, free).await?;
-            }
         }
         for (kind, objects) in [
             (SERVICES, keepsake.services),

@@ -239,7 +239,7 @@ pub fn check_replacement(record: &Record, pods: &Pods, replaced: &[usize]) -> an
         members.any(|(index, it)| pods.is_ready(&it.pod) && !replaced.contains(&index));
     ensure!(
         replaced.is_empty() || has_survivor || record.snapshots.is_some(),
-        "--replace would lose the tenant's state: no other member is ready, and it has no --snapshots. Start its machines, or delete the tenant"
+        "--replace would lose the tenant's state: no other member is ready, and it has no --snapshots. Bring back a member first: `kagero status` says what it lacks"
     );
     Ok(())
 }

@@ -51,12 +51,13 @@ impl Board {
         turns::check(name, need, &self.statuses.borrow())
     }
 
-    /// The tenants that have this image, and not on trial.
+    /// The tenants that serve with this image, and not on trial. The pod of a member that hangs stays ready.
     pub fn users_of(&self, image: &str) -> Vec<Name> {
         let statuses = self.statuses.borrow();
-        let users = statuses
-            .iter()
-            .filter(|(_, it)| are_same(&it.image, image) && it.on_trial.is_empty());
+        let users = statuses.iter().filter(|(_, it)| {
+            let serves = it.health.as_ref().is_some_and(|it| !it.leader.is_empty());
+            serves && are_same(&it.image, image) && it.on_trial.is_empty()
+        });
         users.filter_map(|(name, _)| name.parse().ok()).collect()
     }
 

@@ -88,7 +88,7 @@ impl Tending<'_> {
         }
         let kept = async {
             if let Some(home) = home {
-                shelf.keep(&object, home).await?;
+                shelf.keep(&object, home, &self.inquiry.accepted).await?;
             }
             review(&mut shelf, home, now).await
         };
@@ -112,7 +112,7 @@ impl Tending<'_> {
         now: Timestamp,
     ) -> anyhow::Result<()> {
         if let Some(home) = namespace.filter(|it| !is_deleted(it)) {
-            shelf.keep(object, home).await?;
+            shelf.keep(object, home, &self.inquiry.accepted).await?;
         }
         let has_served = !text(&object["status"]["image"]).is_empty();
         let is_kept = namespace.is_some_and(|it| shelf.of_namespace(it).is_some())

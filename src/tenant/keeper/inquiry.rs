@@ -18,7 +18,7 @@ use crate::health;
 use crate::network::{API, Ports};
 use crate::objects::Objects;
 use crate::pods::Pods;
-use crate::record::{Name, Record};
+use crate::record::{Name, Record, fingerprints};
 use crate::template::{MEMBERS_MAX, member_name};
 
 /// Enough for a member on a busy host.
@@ -36,8 +36,8 @@ pub(super) struct Inquiry {
     servers: Vec<String>,
     /// Each failure turns to the next server.
     failures: Cell<usize>,
-    /// Whether the tenant has ever accepted credentials of its secret.
-    pub has_answered: bool,
+    /// The fingerprints of the last secret whose credentials the tenant has accepted.
+    pub accepted: Vec<String>,
 }
 
 impl Inquiry {
@@ -53,11 +53,7 @@ impl Inquiry {
             .secret(own)
             .await?
             .with_context(|| name.lost_secret())?;
-        let prints: Vec<_> = secret
-            .split()
-            .iter()
-            .map(kagero_trust::ClusterSecret::fingerprint)
-            .collect();
+        let prints = fingerprints(&secret);
         if self
             .credentials
             .as_ref()
@@ -110,7 +106,9 @@ impl Inquiry {
                 .ok()
                 .and_then(|it| serde_json::from_value(it.clone()).ok())
             {
-                self.has_answered = true;
+                if let Some((_, prints, _)) = &self.credentials {
+                    self.accepted.clone_from(prints);
+                }
                 let overview = client.get(problems::PATH).await.ok();
                 return health::of(
                     &status,

@@ -216,7 +216,7 @@ impl Tending<'_> {
                 let hint = if are_new {
                     ""
                 } else {
-                    "; for a lost machine, use `create --replace`"
+                    "; for a lost machine, use `set --replace`"
                 };
                 let is_founded = run.tenant.record.is_founded;
                 Hold::of_pods(progress, are_new, |cause| {

@@ -154,8 +154,7 @@ impl<'a> Tending<'a> {
         if !Box::pin(self.settle_in(seen, &wish)).await? {
             return Ok(IDLE_INTERVAL);
         }
-        let record = self.own.get(CONFIG_MAPS, RECORD).await?;
-        seen.stored = self.memory.recall_record(record.as_ref())?;
+        seen.stored = Box::pin(self.recall_record(seen)).await?;
         ensure!(
             seen.stored.is_some() || seen.status.image.is_empty(),
             "its ConfigMap {RECORD} is gone: restore it from the host's backup, or delete the tenant"

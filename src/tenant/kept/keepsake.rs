@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Shelf, images, new_id, uid};
 use crate::network::{self, Ports};
 use crate::objects::{CLAIMS, CONFIG_MAPS, NAMESPACES, POLICIES, SECRETS, SERVICES};
-use crate::record::{RECORD, ROLE_LABEL, SECRET, Stored, secret_data};
+use crate::record::{RECORD, ROLE_LABEL, SECRET, Stored, keys_of, secret_data};
 use crate::template::claim_name;
 use crate::{digest, is_deleted, items, name_of, text};
 
@@ -70,8 +70,6 @@ struct Found {
     copy: Keepsake,
     marker: Marker,
     secrets: Vec<Value>,
-    /// Whether it has its Secrets and its ports.
-    is_whole: bool,
 }
 
 impl Shelf<'_> {
@@ -93,6 +91,14 @@ impl Shelf<'_> {
         copy.with_context(|| format!("cannot read the Secret {NAMESPACE}/{name}"))
     }
 
+    /// That of the tenant in this namespace; an empty one if there is none.
+    pub async fn keepsake_of(&self, namespace: &Value) -> anyhow::Result<Keepsake> {
+        match self.of_namespace(namespace) {
+            Some((id, _)) => Ok(self.read_keepsake(id).await?.unwrap_or_default()),
+            None => Ok(Keepsake::default()),
+        }
+    }
+
     /// One of [`Keepsake::secrets`], with its data.
     pub async fn read_secret(&self, id: &str, original: &Value) -> anyhow::Result<Value> {
         let name = self.secret_name(id, name_of(original));
@@ -104,15 +110,63 @@ impl Shelf<'_> {
         Ok(secret)
     }
 
-    /// Brings the copy of a tenant up to date. One that has never served gets none.
-    pub async fn keep(&mut self, tenant: &Value, namespace: &Value) -> anyhow::Result<()> {
-        let Some(mut found) = Box::pin(self.find(tenant, namespace)).await? else {
+    /// The Secret `name` of the tenant in this namespace, as it was when it was copied.
+    pub async fn copy_of(&self, namespace: &Value, name: &str) -> anyhow::Result<Option<Value>> {
+        let marker = self.of_namespace(namespace);
+        let Some((id, version)) = marker.and_then(|(id, it)| Some((id, it.secrets.get(name)?)))
+        else {
+            return Ok(None);
+        };
+        let copy = self
+            .objects
+            .get(SECRETS, &self.secret_name(id, name))
+            .await?;
+        let originals = self.keepsake_of(namespace).await?.secrets;
+        let original = originals.into_iter().find(|it| name_of(it) == name);
+        Ok(original.zip(copy).map(|(mut secret, mut copy)| {
+            secret["data"] = copy["data"].take();
+            secret["metadata"]["resourceVersion"] = json!(version);
+            secret
+        }))
+    }
+
+    /// The Secret `name` as it is to be kept. A copy outlasts the deletion of its original. That of the tenant's secret
+    /// opens its disks and backups, so it gives way only to a rotation, or to a secret that the tenant has `accepted`.
+    async fn find_secret(
+        &self,
+        namespace: &Value,
+        name: &str,
+        accepted: &[String],
+    ) -> anyhow::Result<Option<Value>> {
+        let own = self.name.objects(self.objects.api);
+        let Some(live) = own.get(SECRETS, name).await? else {
+            return self.copy_of(namespace, name).await;
+        };
+        let marker = self.of_namespace(namespace);
+        let version = marker.and_then(|it| it.1.secrets.get(name));
+        if name != SECRET || version.is_none_or(|it| live["metadata"]["resourceVersion"] == *it) {
+            return Ok(Some(live));
+        }
+        let is_followed = |copy: &Value| {
+            let known = [&keys_of(copy), accepted].concat();
+            copy["data"] == live["data"] || keys_of(&live).iter().any(|it| known.contains(it))
+        };
+        let copy = self.copy_of(namespace, name).await?;
+        Ok(Some(copy.filter(|it| !is_followed(it)).unwrap_or(live)))
+    }
+
+    /// Brings the copy of a tenant up to date. One that has never served gets none. `accepted` has the fingerprints of
+    /// the keys with which it has last answered.
+    pub async fn keep(
+        &mut self,
+        tenant: &Value,
+        namespace: &Value,
+        accepted: &[String],
+    ) -> anyhow::Result<()> {
+        let Some(mut found) = Box::pin(self.find(tenant, namespace, accepted)).await? else {
             return Ok(());
         };
         let former = self.of_namespace(namespace);
-        if former.is_some() && !found.is_whole {
-            return Ok(());
-        }
         let id = former.map_or_else(|| new_id(namespace), |it| it.0.clone());
         let former = former.map(|it| it.1.clone()).unwrap_or_default();
         // The last copy trusts no earlier one.
@@ -176,7 +230,13 @@ impl Shelf<'_> {
         Ok(())
     }
 
-    async fn find(&self, tenant: &Value, namespace: &Value) -> anyhow::Result<Option<Found>> {
+    /// What somebody has deleted comes from the last copy.
+    async fn find(
+        &self,
+        tenant: &Value,
+        namespace: &Value,
+        accepted: &[String],
+    ) -> anyhow::Result<Option<Found>> {
         let own = self.name.objects(self.objects.api);
         let config_map = own.get(CONFIG_MAPS, RECORD).await?.unwrap_or_default();
         // The status tells of a record that cannot be read, and the last good copy stays.
@@ -189,25 +249,28 @@ impl Shelf<'_> {
         let (record, wanted) = (&stored.record, stored.rollout().map(|it| &it.wanted));
 
         let mut names = BTreeSet::from([SECRET, record.plan.as_str()]);
-        let mut secrets = Vec::new();
-        let needed = names.clone();
         names.extend(wanted.map(|it| it.plan.as_str()));
         names.extend(tenant["spec"]["secretName"].as_str());
-        let mut is_whole = true;
+        let mut secrets = Vec::new();
         for name in names {
-            let secret = own.get(SECRETS, name).await?;
-            is_whole &= secret.is_some() || !needed.contains(name);
-            secrets.extend(secret);
+            secrets.extend(self.find_secret(namespace, name, accepted).await?);
         }
 
         let mut services = own.list(SERVICES).await?;
-        is_whole &= Ports::of(self.name, &services).is_some();
         let with_ports = network::services(self.name, None);
         services.retain(|it| with_ports.iter().any(|own| name_of(own) == name_of(it)));
+        if Ports::of(self.name, &services).is_none() {
+            services = self.keepsake_of(namespace).await?.services;
+        }
+        let volumes = self.of_namespace(namespace).map(|it| it.1.volumes.clone());
+        let volumes = volumes.unwrap_or_default();
         let mut claims = own.list(CLAIMS).await?;
         claims.retain(|it| {
-            it["metadata"]["labels"][ROLE_LABEL].is_string()
-                && !text(&it["spec"]["volumeName"]).is_empty()
+            let volume = text(&it["spec"]["volumeName"]);
+            // Until it is bound, a claim may name anybody's volume.
+            let is_own = it["status"]["phase"] == "Bound"
+                || volumes.get(name_of(it)).is_some_and(|it| it == volume);
+            is_own && it["metadata"]["labels"][ROLE_LABEL].is_string()
         });
         // A claim that somebody has deleted gets its volume back, so that must stay.
         let is_missing = |claim: &str, present: &[Value]| {
@@ -215,13 +278,10 @@ impl Shelf<'_> {
             members.any(|(index, it)| claim_name(index, it.disk) == claim)
                 && present.iter().all(|it| name_of(it) != claim)
         };
-        if let Some((id, former)) = self.of_namespace(namespace)
-            && former.volumes.keys().any(|it| is_missing(it, &claims))
-        {
-            let mut known = self.read_keepsake(id).await?.unwrap_or_default().claims;
-            known.retain(|it| {
-                is_missing(name_of(it), &claims) && former.volumes.contains_key(name_of(it))
-            });
+        if volumes.keys().any(|it| is_missing(it, &claims)) {
+            let mut known = self.keepsake_of(namespace).await?.claims;
+            known
+                .retain(|it| is_missing(name_of(it), &claims) && volumes.contains_key(name_of(it)));
             claims.append(&mut known);
         }
         let policies = own.list(POLICIES).await?;
@@ -283,7 +343,6 @@ impl Shelf<'_> {
             copy,
             marker,
             secrets,
-            is_whole,
         }))
     }
 }

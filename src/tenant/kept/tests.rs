@@ -6,20 +6,24 @@ use std::time::Duration;
 use async_trait::async_trait;
 use jiff::SignedDuration;
 use kagero_apply::{InProcess, Member};
+use kagero_client::wait::Deadline;
+use kagero_io::entropy::Entropy;
 use kagero_protocol::push::config_map_of;
 use kagero_resource::world::World;
 use kagero_resource::{PlanInputs, PodSecurity, Reply, Request, Status, plan};
+use kagero_trust::ClusterSecret;
 
 use super::*;
 use crate::keeper::ending::review;
 use crate::network;
 use crate::objects::{CLAIMS, SERVICES, TENANTS};
-use crate::record::{RECORD, Record, SECRET, Stored};
+use crate::record::{RECORD, Record, SECRET, Stored, decoded, fingerprints};
 use crate::restore::{Return, choose};
 use crate::template::{self, MEMBER};
 
 const IMAGE: &str = "kagero.internal/tenant-shop/kagero:1-abc";
 const CLAIM: &str = "member-1-disk-1";
+const TENANT: &str = "tenants.kagero.dev//shop";
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 
 struct State(RefCell<World>);
@@ -132,13 +136,23 @@ impl Site {
         let volume = json!({"metadata": {"name": volume}, "spec": spec});
         let mut world = self.api.0.0.borrow_mut();
         world.create("persistentvolumes", volume);
+        let key = format!("persistentvolumeclaims/tenant-shop/{CLAIM}");
+        world.merge(&key, json!({"status": {"phase": "Bound"}}));
     }
 
     async fn keep(&self) {
+        self.keep_with(&[]).await;
+    }
+
+    async fn keep_with(&self, accepted: &[String]) {
         let cluster = Objects::of_cluster(&self.api);
         let tenant = cluster.get(TENANTS, "shop").await.unwrap().unwrap();
         let namespace = self.name.find(&self.api).await.unwrap().unwrap();
-        self.shelf().await.keep(&tenant, &namespace).await.unwrap();
+        self.shelf()
+            .await
+            .keep(&tenant, &namespace, accepted)
+            .await
+            .unwrap();
     }
 
     /// Takes everything away without the leader's help, and has it look afterwards.
@@ -161,10 +175,29 @@ impl Site {
     }
 
     async fn restore(&self, id: Option<&str>, may_move: bool) -> Result<(), String> {
+        self.restore_under("Waiting", id, may_move).await
+    }
+
+    /// The leader gives the Tenant this phase.
+    async fn restore_under(
+        &self,
+        phase: &str,
+        id: Option<&str>,
+        may_move: bool,
+    ) -> Result<(), String> {
         let mut shelf = self.shelf().await;
         let result = async {
             let (id, marker) = choose(&shelf, id)?;
             let plan = Box::pin(Return::prepare(&shelf, id, marker, may_move)).await?;
+            let look = async || {
+                plan.await_leader(&shelf, Deadline::after(Duration::ZERO))
+                    .await
+            };
+            if look().await.is_err() {
+                let status = json!({"status": {"phase": phase}});
+                self.api.0.0.borrow_mut().merge(TENANT, status);
+                look().await?;
+            }
             Box::pin(plan.carry_out(&mut shelf)).await
         };
         result.await.map_err(|error| format!("{error:#}"))
@@ -207,10 +240,18 @@ async fn a_tenant_returns_with_its_secret_ports_disk_and_image() {
     assert!(spec["memory"] == "3Gi" && spec["settings"]["audit"] == "writes");
     let claim = site.get("persistentvolumeclaims/tenant-shop/member-1-disk-1");
     assert_eq!(claim["spec"]["volumeName"], "first");
-    assert!(site.get("persistentvolumes//first")["spec"]["claimRef"]["uid"].is_null());
 
     site.keep().await;
     let shelf = site.shelf().await;
+    let owner = || site.get("persistentvolumes//first")["spec"]["claimRef"]["uid"].clone();
+    let (own, other) = (
+        site.get("namespaces//tenant-shop"),
+        site.get("namespaces//kube-system"),
+    );
+    shelf.hand_over(&other, &claim).await.unwrap();
+    assert!(owner().is_string(), "a namesake cannot bind it");
+    shelf.hand_over(&own, &claim).await.unwrap();
+    assert!(owner().is_null());
     assert_eq!((shelf.markers.len(), shelf.deleted().len()), (1, 0));
     assert_eq!(site.keys("configmaps/kube-system/"), [image.as_str()]);
 }
@@ -291,4 +332,96 @@ async fn a_return_without_its_port_or_its_state_is_refused() {
     site.api.0.0.borrow_mut().remove("persistentvolumes//first");
     let refusal = site.restore(None, true).await.unwrap_err();
     assert!(refusal.contains("disks are gone"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_leader_that_would_found_an_empty_tenant_gets_no_secret() {
+    let site = Site::new();
+    site.found("first").await;
+    site.keep().await;
+    site.vanish(day(1)).await;
+    let refusal = site.restore_under("Failed", None, false).await.unwrap_err();
+    assert!(refusal.contains("upgrade the host"), "{refusal}");
+    let loaded = crate::record::Tenant::load(&site.api, &site.name).await;
+    assert!(loaded.is_err_and(|it| it.to_string().contains("shop does not run")));
+    assert_eq!(site.get(TENANT)["spec"]["awaitSecret"], true);
+    assert_eq!(site.keys("secrets/tenant-shop/"), [""; 0]);
+    site.restore(None, false).await.unwrap();
+    assert_ne!(site.get(TENANT)["spec"]["awaitSecret"], true);
+}
+
+#[tokio::test]
+async fn the_copy_of_the_secret_gives_way_only_to_a_rotation_or_to_one_that_works() {
+    let site = Site::new();
+    let [first, second, other] =
+        [(); 3].map(|()| ClusterSecret::generate(Entropy::from_system().bytes()) + "\n");
+    site.found("first").await;
+    let write = |text: &str| {
+        let patch = json!({"stringData": {SECRET: text}});
+        let mut world = site.api.0.0.borrow_mut();
+        world.patch("secrets/tenant-shop/secret", patch);
+    };
+    write(&first);
+    site.keep().await;
+    let works = fingerprints(&ClusterSecret::parse(&other).unwrap());
+    let both = second.clone() + &first;
+    for (written, accepted, expected) in [
+        (&other, vec![], &first),
+        (&"none".to_owned(), vec![], &first),
+        (&both, vec![], &both),
+        (&second, vec![], &second),
+        (&other, works, &other),
+    ] {
+        write(written);
+        site.keep_with(&accepted).await;
+        let (shelf, namespace) = (site.shelf().await, site.get("namespaces//tenant-shop"));
+        let copy = shelf.copy_of(&namespace, SECRET).await.unwrap().unwrap();
+        assert_eq!(decoded(&copy["data"][SECRET]).as_ref(), Some(expected));
+    }
+}
+
+#[tokio::test]
+async fn what_is_deleted_just_before_the_tenant_returns_with_it() {
+    let site = Site::new();
+    site.found("first").await;
+    let (own, port) = (site.name.objects(&site.api), site.port());
+    let inputs = template::secret(&site.name, "mine", json!({"env.A": "b"}));
+    own.create(SECRETS, inputs).await.unwrap();
+    let change = |spec: Value| {
+        site.api
+            .0
+            .0
+            .borrow_mut()
+            .patch(TENANT, json!({"spec": spec}));
+    };
+    change(json!({"secretName": "mine"}));
+    site.keep().await;
+    for key in ["secrets/tenant-shop/mine", "services/tenant-shop/api"] {
+        site.api.0.0.borrow_mut().delete(key, "Background");
+    }
+    change(json!({"memory": "4Gi"}));
+    site.keep().await;
+    site.vanish(day(1)).await;
+    site.restore(None, false).await.unwrap();
+    assert_eq!(
+        site.get("secrets/tenant-shop/mine")["data"]["env.A"],
+        "Yg=="
+    );
+    assert_eq!(site.get(TENANT)["spec"]["memory"], "4Gi");
+    assert_eq!(site.port(), port);
+}
+
+#[tokio::test]
+async fn a_claim_that_only_names_a_volume_does_not_make_it_the_tenant_s() {
+    let site = Site::new();
+    site.found("first").await;
+    site.keep().await;
+    let key = format!("persistentvolumeclaims/tenant-shop/{CLAIM}");
+    site.api.0.0.borrow_mut().remove(&key);
+    site.give_disk("second").await;
+    let status = json!({"status": {"phase": "Pending"}});
+    site.api.0.0.borrow_mut().merge(&key, status);
+    site.keep().await;
+    let policies = ["first", "second"].map(|it| site.policy(it));
+    assert_eq!(policies, ["Retain", "Delete"]);
 }

@@ -14,7 +14,7 @@ use crate::TIMEOUT_SECONDS_DEFAULT;
 use crate::host::Host;
 use crate::keeper::tending::{Seen, Tending};
 use crate::pods::Pods;
-use crate::record::{Keeping, Record, Stored};
+use crate::record::{Keeping, Member, Record, Stored};
 use crate::rollout::proof::{self, Proof};
 use crate::rollout::{Failure, Rollout, Wish};
 use crate::template;
@@ -30,6 +30,11 @@ fn now() -> Timestamp {
 impl Seen {
     fn proof(&self) -> Option<&Proof> {
         self.stored.as_ref()?.keeping.as_ref()?.proof.as_ref()
+    }
+
+    /// Whether members may not serve for another reason than their image: a machine is down, or an object is damaged.
+    fn has_excuse(&self, members: &[Member], host: &Host) -> bool {
+        !self.damage.is_empty() || proof::present(members, &self.pods, host).len() < members.len()
     }
 
     /// Puts the stored trial into the status, and describes it. For a tenant without a rollout.
@@ -131,7 +136,8 @@ impl Tending<'_> {
             proof::started(&record.members, pods, host),
         );
         let proof = run.rollout.proof.as_ref();
-        if !tried.is_empty() && tried.iter().all(|it| started.contains(it))
+        let has_tried = !tried.is_empty() && tried.iter().all(|it| started.contains(it));
+        if has_tried && !seen.has_excuse(&record.members, host)
             || proof.is_some_and(|it| it.crash(image, &record.members, pods, host).is_some())
         {
             failure.cause = self.condemn(image, &failure.cause).await?;
@@ -179,6 +185,9 @@ impl Tending<'_> {
             self.waiting = None;
         } else if let Err(error) = self.check_serves(&record, &seen.pods, &host).await {
             let timeout = seen.spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS_DEFAULT);
+            if seen.has_excuse(members, &host) {
+                self.waiting = None;
+            }
             let (since, _) = *self.waiting.get_or_insert((Instant::now(), 0));
             if since.elapsed().as_secs() >= timeout.into() {
                 let cause =

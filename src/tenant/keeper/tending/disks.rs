@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kagero_records::tenants::{Phase, Spec};
 use kagero_resource::cache::storage::{FOLDER_MISSING, annotation, folder_node};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{Seen, Tending, is_temporary};
@@ -39,6 +39,17 @@ impl Tending<'_> {
         Ok(volume.filter(|it| !is_deleted(it) && it["spec"]["claimRef"]["name"] == claim))
     }
 
+    /// Gives the claims that were made anew, here or by `tenant restore`, their volumes.
+    pub(super) async fn bind_disks(&self, seen: &Seen) -> anyhow::Result<()> {
+        for claim in self.own.list(CLAIMS).await? {
+            if claim["status"]["phase"] == "Pending" && !is_deleted(&claim) {
+                let shelf = Shelf::read(self.cluster.api, &self.name).await?;
+                shelf.hand_over(&seen.namespace, &claim).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Prepares the claim of a member that has none. Returns whether it may be created.
     pub(in crate::keeper) async fn find_disk(
         &self,
@@ -47,8 +58,6 @@ impl Tending<'_> {
         claim: &mut Value,
     ) -> anyhow::Result<bool> {
         if let Some(volume) = self.former_volume(name_of(claim)).await? {
-            let free = json!({"spec": {"claimRef": {"uid": null, "resourceVersion": null}}});
-            self.cluster.merge(VOLUMES, name_of(&volume), free).await?;
             claim["spec"]["volumeName"] = name_of(&volume).into();
             return Ok(true);
         }
@@ -70,7 +79,7 @@ impl Tending<'_> {
         let volume = self.former_volume(claim).await?.unwrap_or_default();
         ensure!(
             volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain",
-            "its volume would go with it. To give up that disk, delete the member's pod"
+            "its volume would go with it. The member has the data until its pod ends, so copy its objects now. To give up that disk, delete the pod"
         );
         self.check_may_stop(stored, index).await?;
         let pods = Pods::read(&self.own).await?;

@@ -1,18 +1,16 @@
 //! [`Memory`]: the leader's copy of what nothing else tells: a tenant's record, its ports and its Secrets.
 //!
-//! A leader reads them in its first pass, before anybody can delete them through it.
+//! A leader reads them in its first pass. What is gone by then comes from the copy that would bring a deleted tenant back.
 
 use std::collections::BTreeMap;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use kagero_resource::Status;
-use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 
 use crate::network::Ports;
-use crate::record::{Name, RECORD, ROLE_LABEL, Record, SECRET, Stored};
+use crate::record::{Name, RECORD, ROLE_LABEL, Record, SECRET, Stored, decoded, keys_of};
 use crate::template::{self, INPUTS, PLAN, REVISION_LABEL};
-use crate::{digest, items, name_of, text};
+use crate::{digest, items, name_of};
 
 /// The field manager of the commands of 617c2f7c, which write the record themselves.
 const EARLIER_MANAGER: &str = "kagero-tenant";
@@ -69,6 +67,10 @@ impl Memory {
             && self.stored.as_ref().is_some_and(is_other)
     }
 
+    pub fn has_secret(&self, name: &str) -> bool {
+        self.secrets.contains_key(name)
+    }
+
     /// Forgets all Secrets but these.
     pub fn keep_secrets(&mut self, names: &[&str]) {
         self.secrets
@@ -114,25 +116,13 @@ impl Memory {
     }
 }
 
-/// Each step of a rotation keeps one of the keys. Any other secret would lock everybody out.
+/// A secret without any of the proven keys would lock everybody out.
 fn accept_secret(tenant: &Name, live: &Value, proven: Option<&Value>) -> Option<Value> {
-    let keys = |secret: &Value| {
-        let text = decoded(&secret["data"][SECRET])?;
-        let keys = ClusterSecret::parse(&text).ok()?.split();
-        Some(
-            keys.iter()
-                .map(ClusterSecret::fingerprint)
-                .collect::<Vec<_>>(),
-        )
-    };
-    let new = keys(live)?;
-    let is_related = |old: Vec<String>| old.iter().any(|it| new.contains(it));
+    let old = proven.map(keys_of);
+    let is_related = |key: &String| old.as_ref().is_none_or(|it| it.contains(key));
     let body = json!({"data": {SECRET: live["data"][SECRET]}});
     let secret = template::object(tenant, "v1/Secret", SECRET, body);
-    proven
-        .and_then(keys)
-        .is_none_or(is_related)
-        .then_some(secret)
+    keys_of(live).iter().any(is_related).then_some(secret)
 }
 
 /// Plans and inputs are named after their content. A Secret that a spec names may also be its user's own.
@@ -146,8 +136,4 @@ fn accept_plan(tenant: &Name, live: &Value, is_known: bool) -> Option<Value> {
     let body = json!({"data": live["data"], "immutable": true});
     let secret = template::with_role(role, template::object(tenant, "v1/Secret", name, body));
     ([PLAN, INPUTS].contains(&role) && is_genuine).then_some(secret)
-}
-
-fn decoded(value: &Value) -> Option<String> {
-    String::from_utf8(BASE64_STANDARD.decode(text(value)).ok()?).ok()
 }

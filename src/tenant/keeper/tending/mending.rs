@@ -8,6 +8,7 @@ use super::{Seen, Tending, is_temporary};
 use crate::address::{self, Door};
 use crate::is_deleted;
 use crate::keeper::writing::{Flaw, repeat};
+use crate::kept::Shelf;
 use crate::objects::{CONFIG_MAPS, DEPLOYMENTS, NAMESPACES, SECRETS, SERVICES};
 use crate::pods::Pods;
 use crate::record::{RECORD, SECRET, Stored, TENANT_LABEL};
@@ -30,6 +31,20 @@ impl Tending<'_> {
         Ok(())
     }
 
+    /// What the record's ConfigMap should say. `None` until a creation has come far enough.
+    pub(super) async fn recall_record(&mut self, seen: &Seen) -> anyhow::Result<Option<Stored>> {
+        let mut record = self.own.get(CONFIG_MAPS, RECORD).await?;
+        if record.is_none() && self.memory.stored.is_none() {
+            let shelf = Shelf::read(self.cluster.api, &self.name).await?;
+            let copy = shelf.keepsake_of(&seen.namespace).await?.record;
+            // A leader of c41cf81e changes a tenant, but not its copy.
+            let is_current =
+                |it: Stored| it.keeping.is_some() && it.record.image == seen.status.image;
+            record = Stored::of(&copy).is_ok_and(is_current).then_some(copy);
+        }
+        self.memory.recall_record(record.as_ref())
+    }
+
     /// Leaves what it cannot mend in `seen.damage`.
     pub(super) async fn mend(&mut self, seen: &mut Seen) -> anyhow::Result<()> {
         let Some(stored) = seen.stored.clone() else {
@@ -47,6 +62,7 @@ impl Tending<'_> {
         let (tenant, host, ports) = self.load(stored).await?;
         let flaws = self.apply(&tenant, stored, &host, Some(&ports)).await?;
         seen.damage.extend(flaws.iter().map(Flaw::to_string));
+        self.bind_disks(seen).await?;
         let has_nested = stored.record.nested > 0;
         self.set_security_level(seen, has_nested && seen.spec.nested > 0, has_nested)
             .await?;
@@ -64,12 +80,20 @@ impl Tending<'_> {
         let names: Vec<_> = names.into_iter().flatten().collect();
         self.memory.keep_secrets(&names);
         for name in names {
+            let mut copy = None;
+            if !self.memory.has_secret(name) && self.own.get(SECRETS, name).await?.is_none() {
+                let shelf = Shelf::read(self.cluster.api, &self.name).await?;
+                copy = shelf.copy_of(&seen.namespace, name).await?;
+            }
             let mended = repeat(async || {
                 let live = self.own.get(SECRETS, name).await?;
-                let (live, has_answered) = (live.as_ref(), self.inquiry.has_answered);
-                let wanted = self
-                    .memory
-                    .recall_secret(&self.name, name, live, has_answered);
+                let (live, has_answered) = (live.as_ref(), !self.inquiry.accepted.is_empty());
+                let wanted = self.memory.recall_secret(
+                    &self.name,
+                    name,
+                    live.or(copy.as_ref()),
+                    has_answered,
+                );
                 let Some(wanted) = wanted else {
                     return Ok(None);
                 };

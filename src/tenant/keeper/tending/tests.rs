@@ -68,6 +68,7 @@ impl Site {
             });
             world.merge(&format!("nodes//n{number}"), json!({"status": status}));
         }
+        world.create("namespaces", json!({"metadata": {"name": "kube-system"}}));
         let spec = json!({"image": "kagero:1", "members": 3});
         let tenant = json!({"metadata": {"name": "shop"}, "spec": spec});
         world.create("tenants.kagero.dev", tenant);
@@ -173,6 +174,114 @@ async fn each_deleted_object_comes_back_and_a_sound_tenant_costs_no_write() {
 }
 
 #[tokio::test]
+async fn a_new_leader_brings_back_what_it_has_never_seen() {
+    let site = Site::new();
+    site.found().await;
+    let objects = site.objects();
+    for prefix in [
+        "configmaps/tenant-shop/",
+        "secrets/tenant-shop/",
+        "services/tenant-shop/members",
+    ] {
+        for key in site.keys(prefix) {
+            site.world().delete(&key, "Background");
+        }
+    }
+    site.leader().try_pass().await.unwrap();
+    assert_eq!((site.objects(), site.damage()), (objects, String::new()));
+    assert_eq!(site.status().phase, Some(Phase::Applied));
+}
+
+#[tokio::test]
+async fn a_deleted_claim_gets_its_volume_which_is_never_free_without_it() {
+    let site = Site::new();
+    let mut leader = site.found().await;
+    let key = "persistentvolumeclaims/tenant-shop/member-1-disk-1";
+    let uid = site.get(key)["metadata"]["uid"].clone();
+    let spec = json!({
+        "accessModes": ["ReadWriteOnce"],
+        "capacity": {"storage": "1Gi"},
+        "hostPath": {"path": "/disk"},
+        "claimRef": {"namespace": "tenant-shop", "name": "member-1-disk-1", "uid": uid},
+    });
+    let volume = json!({"metadata": {"name": "disk"}, "spec": spec});
+    site.world().create("persistentvolumes", volume);
+    let bound = json!({"spec": {"volumeName": "disk"}, "status": {"phase": "Bound"}});
+    site.world().merge(key, bound);
+    leader.try_pass().await.unwrap();
+
+    let owner = || site.get("persistentvolumes//disk")["spec"]["claimRef"]["uid"].clone();
+    let full =
+        json!({"hard": {"persistentvolumeclaims": "0"}, "used": {"persistentvolumeclaims": "0"}});
+    let quota = json!({"metadata": {"name": "full", "namespace": "tenant-shop"}, "spec": {"hard": full["hard"]}});
+    site.world().create("resourcequotas", quota);
+    let quota = "resourcequotas/tenant-shop/full";
+    site.world().merge(quota, json!({"status": full}));
+    site.world().remove(key);
+    leader.try_pass().await.unwrap();
+    assert!(site.damage().contains("quota"), "{}", site.damage());
+    assert_eq!(owner(), uid);
+
+    site.world().remove(quota);
+    leader.try_pass().await.unwrap();
+    assert_eq!(site.get(key)["spec"]["volumeName"], "disk");
+    assert!(owner().is_null());
+}
+
+#[tokio::test]
+async fn members_that_do_not_serve_fail_an_image_unless_a_machine_is_down_or_an_object_damaged() {
+    let site = Site::new();
+    let mut leader = site.found().await;
+    for number in 1..=3 {
+        let container = json!({"ready": true, "restartCount": 0, "state": {"running": {"startedAt": "2020-01-01T00:00:00Z"}}});
+        let placed = json!({"spec": {"nodeName": format!("n{number}")}, "status": {"containerStatuses": [container]}});
+        site.world()
+            .merge(&format!("pods/tenant-shop/member-{number}"), placed);
+    }
+    let mut stored = leader.memory.stored.clone().unwrap();
+    let proof = json!({"former": "kagero:0", "since": "2020-01-01T00:00:00Z", "starts": {}});
+    let keeping = Keeping {
+        proof: serde_json::from_value(proof).unwrap(),
+        ..stored.keeping.clone().unwrap()
+    };
+    leader.note(&mut stored, keeping).await.unwrap();
+    site.board.fill(&site.api).await.unwrap();
+    tokio::time::pause();
+    let mut is_barred = async || {
+        for _ in 0..2 {
+            tokio::time::advance(Duration::from_secs(600)).await;
+            leader.try_pass().await.unwrap();
+        }
+        site.get("configmaps/kube-system/kagero-failed-images")
+            .is_object()
+    };
+    let set_ready = |status: &str| {
+        let conditions = json!([{"type": "Ready", "status": status}]);
+        site.world()
+            .merge("nodes//n3", json!({"status": {"conditions": conditions}}));
+    };
+    set_ready("Unknown");
+    assert!(!is_barred().await);
+    set_ready("True");
+    let leaving = json!({"metadata": {"finalizers": ["a.example/b"], "deletionTimestamp": "2020-01-01T00:00:00Z"}});
+    site.world().merge(POLICY, leaving);
+    assert!(!is_barred().await);
+    site.world().remove(POLICY);
+    assert!(is_barred().await);
+}
+
+#[tokio::test]
+async fn a_tenant_that_does_not_answer_proves_no_image() {
+    let site = Site::new();
+    site.found().await;
+    assert!(site.board.users_of("kagero:1").is_empty());
+    let mut status = site.status();
+    status.health.as_mut().unwrap().leader = "member-1".to_owned();
+    site.board.post("shop", Some(&status));
+    assert_eq!(site.board.users_of("kagero:1").len(), 1);
+}
+
+#[tokio::test]
 async fn what_was_added_goes_but_other_people_s_labels_and_restarts_stay() {
     let site = Site::new();
     let mut leader = site.found().await;
@@ -251,7 +360,7 @@ async fn a_taken_port_is_damage_and_holds_up_nothing_else() {
 async fn a_secret_may_be_rotated_but_not_exchanged() {
     let site = Site::new();
     let mut leader = site.found().await;
-    leader.inquiry.has_answered = true;
+    leader.inquiry.accepted = vec!["any".to_owned()];
     let read = async |leader: &Tending<'_>| {
         let data = crate::record::secret_data(&leader.own, "secret").await;
         data.unwrap().unwrap()["secret"].clone()
