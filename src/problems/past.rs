@@ -103,18 +103,21 @@ fn common_span(witnesses: &[&Leaderless]) -> Option<Outage> {
 
 fn outage(Outage { from, until, id }: &Outage, is_exact: bool) -> (String, Finding) {
     let length = span(until.duration_since(*from));
-    let (summary, cause) = if is_exact {
+    let (since, summary, cause) = if is_exact {
         (
+            from,
             format!("The cluster was down for {length}"),
             format!(
                 "it had no leader from {from:.0} to {until:.0}, so it took no changes and replaced no pods"
             ),
         )
     } else {
+        // An idle cluster saves nothing, so `from` may be long before the crash.
         (
+            until,
             "The cluster was down after a crash or a power cut".to_owned(),
             format!(
-                "the outage began after its last saved change at {from:.0}, and ended at {until:.0}"
+                "no node knows for how long: it has run again since {until:.0}, and had saved its last change at {from:.0}"
             ),
         )
     };
@@ -123,7 +126,7 @@ fn outage(Outage { from, until, id }: &Outage, is_exact: bool) -> (String, Findi
         .remedy(
             "it runs again. If this was not planned, read `journalctl -u kagero` on its machines",
         );
-    (id.clone(), finding.since(Some(*from)))
+    (id.clone(), finding.since(Some(*since)))
 }
 
 fn loss(epoch: &Epoch) -> Option<(String, Finding)> {

@@ -76,6 +76,10 @@ fn a_new_epoch_is_told_if_it_follows_an_outage_or_may_have_lost_changes() {
         }];
         assert_eq!(lab.recounted(), expected, "{after:?}");
     }
+    lab.facts.epochs[0].after = Ending::Crash(lab.ago(90_000));
+    let of_crash = past(&lab.facts).remove(0);
+    assert_has(&of_crash.cause, "no node knows for how long");
+    assert_eq!(of_crash.since, lab.ago(5));
     lab.after(60);
     assert_eq!(lab.recounted(), [""; 0]);
 }
