@@ -299,7 +299,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "quiet_day",
-        description: "a spot_day with notifications, in one capacity pool or in three: evictions that heal send no message",
+        description: "a spot_day with notifications, in one capacity pool or in three: evictions that heal send no message, unless the whole cluster was down",
         plan: |seed| Plan {
             lists_problems: true,
             ..spot_day::plan(seed, if seed.is_multiple_of(2) { 1 } else { 3 })

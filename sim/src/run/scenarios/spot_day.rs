@@ -17,7 +17,9 @@ use tokio::time::{Instant, sleep};
 use super::everything_lost::newest_snapshot;
 use super::steps::{all_running, deploy, leader, living_voters, wait_for_cluster};
 use super::wait_until;
+use crate::checkers::problems::check_quiet;
 use crate::measure::availability::{DAYS, LEADERLESS_MS};
+use crate::run::settle::wait_for_all_members;
 use crate::world::edges::POOL;
 use crate::world::{DriverAction, Plan, World};
 use tokio::task::{JoinHandle, spawn_local};
@@ -114,26 +116,28 @@ pub(super) async fn play_days(world: World, days: u32) -> turmoil::Result {
     Ok(())
 }
 
-/// A day that ends with the loss of a whole pool. The phone must get heartbeats, and no message.
+/// A day that ends with the loss of a whole pool. The phone must get heartbeats, and hear only of real outages.
 pub(super) async fn play_quiet_day(world: World) -> turmoil::Result {
+    /// The pause between two messages, and a margin.
+    const TELLING_TIME: Duration = Duration::from_secs(90);
     play_days(world.clone(), 1).await?;
     let tasks = start_tasks(&world, TIMER_PERIOD);
     let shortage = world.random_range(SHORTAGE_SECONDS.0..=SHORTAGE_SECONDS.1);
     reclaim_pool(&world, "z1", Duration::from_secs(shortage));
     end(&world, tasks).await;
-    // A message is made from the list as it is, so none can follow.
+    // Only a message about the past can follow an empty list.
     wait_until(&world, "an empty list of problems", async || {
         let overview = super::problems::list(&world).await.ok()?;
         overview.problems.is_empty().then_some(())
     })
     .await;
-    match (
-        world.phone().messages().first(),
-        world.phone().heartbeat_count(),
-    ) {
-        (Some(message), _) => Err(format!("the phone got a message: {message}").into()),
-        (None, 0) => Err("the phone got no heartbeat".into()),
-        (None, _) => Ok(()),
+    wait_for_all_members(&world).await;
+    sleep(TELLING_TIME).await;
+    let outages = world.coverage().of(downtime::OUTAGES);
+    check_quiet(&world.phone().messages(), outages)?;
+    match world.phone().heartbeat_count() {
+        0 => Err("the phone got no heartbeat".into()),
+        _ => Ok(()),
     }
 }
 

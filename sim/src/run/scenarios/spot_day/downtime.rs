@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kagero_problems::OUTAGE_MIN;
 use kagero_store::Revision;
 use tokio::time::{Instant, sleep};
 
@@ -14,6 +15,8 @@ use crate::world::World;
 
 /// The part of the time without a leader in which no replica has survived, and machines are still off.
 pub(super) const AWAITING_MACHINES_MS: &str = "spot: ms waiting for machines after all were lost";
+/// The times without a leader that are worth a message.
+pub(super) const OUTAGES: &str = "spot: outages";
 
 /// The time from the loss of the last replica until there is a leader again.
 struct Blackout {
@@ -40,6 +43,9 @@ pub(super) async fn measure(world: World) {
                 .map(|ended| ended.judge(&world, last_led_at))
             {
                 world.report_violation(violation.to_string());
+            }
+            if world.elapsed().saturating_sub(last_led_at) >= OUTAGE_MIN.unsigned_abs() {
+                world.count(OUTAGES, 1);
             }
             last_led_at = world.elapsed();
         } else if blackout.is_none() && world.cluster_views().is_empty() {
