@@ -2,6 +2,7 @@
 //! show where that is.
 
 pub(crate) mod agreement;
+pub(crate) mod derived;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -48,7 +49,9 @@ pub(crate) fn keep(new: &mut Value, other: &Value, live: &Value) -> Result<(), S
         } else if !(new.is_string() && other.is_string() && live.is_string()) {
             return new.clone_from(live);
         }
-        let text = match merge(&at.bytes(new), &at.bytes(other), &at.bytes(live)) {
+        let [own, other, live] = [&*new, other, live].map(|it| at.bytes(it));
+        let merged = merge(&own, &other, &live);
+        let text = match merged.filter(|_| !derived::has_other_names(&own, &other, &live)) {
             Some(merged) if at.is_base64 => Some(STANDARD.encode(merged)),
             merged => merged.and_then(|it| String::from_utf8(it).ok()),
         };

@@ -122,6 +122,15 @@ impl Memory {
         former.filter_map(Item::content).find(|it| it.is_like(new))
     }
 
+    /// Whether the output of `rendering` takes the place of one with other files or other looked-up values.
+    pub(super) fn is_change(&self, rendering: &Rendering) -> bool {
+        let source = rendering.source_hash();
+        self.outputs.iter().any(|it| {
+            (&it.about.folder, &it.about.release) == (&rendering.folder, &rendering.release)
+                && (it.about.source != source || self.outdated.contains(&it.name))
+        })
+    }
+
     fn name_of(&self, rendering: &Rendering) -> String {
         format!("kagero-{RENDERED}-{}", rendering.hash(&self.images))
     }

@@ -9,6 +9,7 @@ use crate::manifests::checkout::words;
 use crate::manifests::rendering::{Rendering, without};
 use crate::manifests::traefik_config;
 use crate::manifests::{NAMESPACE_DEFAULT, helm_chart};
+use crate::random::derived::renew_hashes;
 
 impl Reader<'_> {
     /// The objects of a folder that is a chart or a Kustomization.
@@ -25,10 +26,14 @@ impl Reader<'_> {
         let origin = format!("{origin} ({})", rendering.tool.name());
         let results = &self.context.results;
         let result = results.get(&rendering);
+        let is_change = rendering.is_repeated && results.memory.is_change(&rendering);
         self.renderings.insert(Arc::new(rendering));
         let printed = result.ok_or(Obstacle::Unrendered)?;
         let printed = printed.map_err(|it| format!("{origin}: {}", without(&it, &self.hidden)))?;
         let mut objects = printed.objects(&origin, &mut self.bytes_left)?;
+        if is_change {
+            renew_hashes(&mut objects);
+        }
         for object in &mut objects {
             object.place(namespace);
             results.memory.recall(object);

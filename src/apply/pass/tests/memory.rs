@@ -1,5 +1,8 @@
 //! A folder with a chart, as a leader applies it. The tests print in place of Helm.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::*;
 use crate::manifests::checkout::Checkout;
 use crate::manifests::folders::{Context, Folders, Obstacle};
@@ -17,7 +20,8 @@ const STORED: &str = "secrets/kube-system/";
 /// What the repository and the cluster have.
 #[derive(Clone, Copy, Default)]
 struct Inputs<'a> {
-    /// The chart's objects, with `%` for each one's random word. Without any, the repository has no chart.
+    /// The chart's objects, with `%` for each one's random word, and a hash for what is between two `^`. Without any, the
+    /// repository has no chart.
     chart: &'a [&'a str],
     api_version: &'a str,
     /// Another object in the chart's folder.
@@ -74,7 +78,18 @@ impl Cluster {
                         let seed = format!("{} {run} {index}", self.0.request_count.get());
                         let word = format!("{:o}", kagero_trust::short_digest(seed.as_bytes()));
                         let word: String = word.bytes().map(|it| char::from(it + 60)).collect();
-                        format!("---\n{}\n", text.replace('%', &word).replace("@@", found))
+                        let text = text.replace('%', &word).replace("@@", found);
+                        let salt = |at| {
+                            let digest =
+                                kagero_trust::short_digest(format!("{word}{at}").as_bytes());
+                            u128::from(digest).pow(2).to_le_bytes()
+                        };
+                        let hashed = text.split('^').enumerate().map(|(at, part)| match at % 2 {
+                            0 => part.to_owned(),
+                            _ => (bcrypt::hash_with_salt(part, 10, salt(at)).unwrap())
+                                .format_for_version(bcrypt::Version::TwoA),
+                        });
+                        format!("---\n{}\n", hashed.collect::<String>())
                     };
                     inputs
                         .chart
@@ -115,6 +130,37 @@ impl Cluster {
 
 fn in_default(document: &str) -> String {
     document.replacen("metadata: {", "metadata: {namespace: default, ", 1)
+}
+
+#[tokio::test]
+async fn a_hash_follows_a_fixed_password_and_stays_with_a_drawn_one() {
+    let cluster = Cluster::for_charts().await;
+    let value = |key: &str| {
+        let stored = cluster.stored("secrets/default/db");
+        String::from_utf8(STANDARD.decode(text(&stored["data"][key])).unwrap()).unwrap()
+    };
+    let mut drawn = None;
+    for fixed in ["first", "second"] {
+        let secret = format!(
+            "{{apiVersion: v1, kind: Secret, metadata: {{name: db}}, stringData: {{password: %, own: '^%^', users: 'me:^{fixed}^'}}}}"
+        );
+        assert_eq!(
+            cluster.follow(chart(&[&secret])).await,
+            (true, String::new())
+        );
+        assert!(
+            bcrypt::verify(fixed, &value("users")[3..]).unwrap(),
+            "{fixed}"
+        );
+        assert!(bcrypt::verify(value("password"), &value("own")).unwrap());
+        assert_eq!(*drawn.get_or_insert(value("password")), value("password"));
+        let revision = cluster.revision();
+        assert_eq!(
+            cluster.follow(chart(&[&secret])).await,
+            (false, String::new())
+        );
+        assert_eq!(cluster.revision(), revision);
+    }
 }
 
 #[tokio::test]
