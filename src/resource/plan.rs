@@ -64,9 +64,9 @@ mod status_patch;
 mod strangers;
 mod subresource_steps;
 mod subresources;
+mod tenant_namespaces;
 #[cfg(test)]
 mod tests;
-mod tenant_namespaces;
 mod tolerations;
 mod unsupported_fields;
 mod update;

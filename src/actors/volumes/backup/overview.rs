@@ -7,8 +7,8 @@ use kagero_records::backup_tasks::ClaimData;
 use kagero_records::claim_backups::{ClaimBackups, interval_of};
 use kagero_store::View;
 
-use super::risks::saved_until;
 use super::defaults::TENANT_ROLE;
+use super::risks::saved_until;
 use super::schedule::Schedule;
 use super::source::{Source, decide};
 use crate::folders::state::key_of;
