@@ -18,6 +18,8 @@ mod subject;
 mod worker;
 
 pub use authority::{Authorities, CertificateUsage, ChainAndKey, LeafSpec, Realm};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 pub use client::{ClientCertificate, issuer_fingerprint, issuer_realm};
 pub use issuer::{IssuerKeys, VerifyError};
 pub use jwt::{PublicKey, TokenKeys, signer_fingerprint};
@@ -29,6 +31,8 @@ pub use worker::{
     INGRESS_LABEL, JoinRequest, JoinToken, JoinTokenIssuer, TokenError, TokenScope,
     WorkerCertificate, WorkerKey,
 };
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
 use x509_cert::der::pem::{LineEnding, encode_string};
 
 /// A host name that is in the certificate of every API server, regardless of the node's addresses. Kubeconfigs expect
@@ -49,6 +53,16 @@ pub fn short_digest(bytes: &[u8]) -> u64 {
 /// Converts a certificate from DER to PEM.
 pub fn certificate_pem(der: &[u8]) -> String {
     pem("CERTIFICATE", der)
+}
+
+/// The first certificate in a text. Its lines may have any length, indent and ending.
+#[doc(hidden)]
+pub fn first_certificate(text: &[u8]) -> Option<Certificate> {
+    let text = String::from_utf8_lossy(text);
+    let (_, rest) = text.split_once("-----BEGIN CERTIFICATE-----")?;
+    let (body, _) = rest.split_once("-----END CERTIFICATE-----")?;
+    let body: String = body.split_whitespace().collect();
+    Certificate::from_der(&STANDARD.decode(body).ok()?).ok()
 }
 
 /// Converts a private key (PKCS #8) from DER to PEM.
