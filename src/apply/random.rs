@@ -2,7 +2,8 @@
 //! show where that is.
 
 pub(crate) mod agreement;
-pub(crate) mod derived;
+mod certificates;
+pub(crate) mod hashes;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -51,7 +52,7 @@ pub(crate) fn keep(new: &mut Value, other: &Value, live: &Value) -> Result<(), S
         }
         let [own, other, live] = [&*new, other, live].map(|it| at.bytes(it));
         let merged = merge(&own, &other, &live);
-        let text = match merged.filter(|_| !derived::has_other_names(&own, &other, &live)) {
+        let text = match merged.filter(|_| !certificates::has_other_names(&own, &other, &live)) {
             Some(merged) if at.is_base64 => Some(STANDARD.encode(merged)),
             merged => merged.and_then(|it| String::from_utf8(it).ok()),
         };

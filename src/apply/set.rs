@@ -27,6 +27,8 @@ pub struct Object {
     value: Value,
     /// What a second run of its chart has made of it, if that differs.
     pub(crate) other_run: Option<Box<Value>>,
+    /// Whether its chart has run where `lookup` finds nothing.
+    pub(crate) lacks_lookup: bool,
     /// If it has been pruned with random values: the Secret that remembers it, and what it was.
     pub(crate) former: Option<Box<(Reference, Value)>>,
 }
@@ -72,6 +74,7 @@ impl Object {
             reference,
             value,
             other_run: None,
+            lacks_lookup: false,
             former: None,
         })
     }

@@ -30,6 +30,8 @@ pub(crate) struct Target<'a> {
     pub(crate) is_only_created: bool,
     /// See [`Object::other_run`].
     other_run: Option<&'a Value>,
+    /// See [`Object::lacks_lookup`].
+    lacks_lookup: bool,
     /// See [`Object::former`].
     former: Option<&'a (Reference, Value)>,
 }
@@ -67,6 +69,7 @@ impl<'a> Target<'a> {
         Self {
             is_only_created: is_only_created(&value),
             other_run: object.other_run.as_deref(),
+            lacks_lookup: object.lacks_lookup,
             former: object.former.as_deref(),
             set,
             origin: object.origin(),
@@ -128,7 +131,11 @@ impl<'a> Target<'a> {
             return Vec::new();
         };
         let (holder, live) = self.kept(live).unwrap_or((&self.reference, &Value::Null));
-        agreement::fields([&self.reference, holder], &self.value, other, live)
+        let mut fields = agreement::fields([&self.reference, holder], &self.value, other, live);
+        for field in &mut fields {
+            field.lacks_lookup = self.lacks_lookup;
+        }
+        fields
     }
 
     /// The object whose random values count, after the name of what holds it.

@@ -293,8 +293,8 @@ impl Needs {
     }
 }
 
-/// The pieces of `text` that could be a name or a path.
-pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+/// The pieces of `text` that could be a path.
+fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && !"-._/".contains(c))
         .filter(|word| !word.is_empty())
 }

@@ -18,7 +18,7 @@ use super::checkout::{CHART, Checkout, Files, Inputs, is_within, join};
 use super::layout::{self, Layout};
 use super::record::{Folder, Record};
 use super::rendering::{Rendering, Results, words_of};
-use super::tree::{self, LEAVE_OUT, NO_OBJECT, PARSED_BYTES_MAX};
+use super::tree::{self, NO_OBJECT, PARSED_BYTES_MAX, Reading};
 use super::{NAMESPACE_DEFAULT, file, helm_chart};
 use crate::annotations::Hook;
 use crate::parts::{Part, Parts};
@@ -86,6 +86,8 @@ pub struct Folders {
     pub unopened: Vec<Reference>,
     /// A hash of the files of each.
     hashes: BTreeMap<String, String>,
+    /// See [`Folder::chart_configs`].
+    chart_configs: BTreeMap<String, BTreeSet<String>>,
 }
 
 type Content = Result<Vec<Object>, Obstacle>;
@@ -99,6 +101,7 @@ struct Reader<'a> {
     skipped: Vec<String>,
     /// The words of opened Secrets, which a tool may quote.
     hidden: BTreeSet<String>,
+    warnings: Vec<String>,
 }
 
 impl From<String> for Obstacle {
@@ -166,6 +169,7 @@ impl Folders {
             renderings: BTreeSet::new(),
             manifests: Vec::new(),
             hidden: BTreeSet::new(),
+            warnings: Vec::new(),
             skipped: passed_over.iter().chain(unread).cloned().collect(),
         };
         let mut contents = BTreeMap::new();
@@ -181,14 +185,23 @@ impl Folders {
         }
         reader.fail_unread_owners(&layouts, &passed_over, &mut contents);
         let files = |path: &str| layout::files(checkout, path, layouts.get(path));
-        reader.expand_charts(&mut contents, files);
+        let hashes: BTreeMap<_, _> = (contents.keys())
+            .map(|path| (path.clone(), layout::hash(&files(path))))
+            .collect();
+        let has_changed = |path: &str| {
+            let mut before = context.before.folders.iter();
+            !before.any(|it| it.path == path && it.failed_with == hashes[path])
+        };
+        let sound = |path: &str| sound_objects(&files(path), layouts.get(path));
+        let chart_configs = charts::configs(&contents, &context.before, has_changed, sound);
+        reader.expand_charts(&mut contents, &chart_configs);
         if contents
             .values()
             .all(|it| it.as_ref().is_ok_and(Vec::is_empty))
         {
             return Err(NO_OBJECT.to_owned());
         }
-        let warnings = deployers(&contents);
+        let warnings = [deployers(&contents), reader.warnings].concat();
         let objects = contents.values().flatten().flatten();
         let is_stand_in = |it: &&Object| it.value()["metadata"]["annotations"][STAND_IN] == "true";
         let unopened = objects.clone().filter(is_stand_in);
@@ -197,19 +210,15 @@ impl Folders {
         reader
             .skipped
             .splice(..0, hooks.map(|it| format!("the hook {it}")));
-        let (mut parts, mut obstacles, mut hashes) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        let (mut parts, mut obstacles) = (Vec::new(), BTreeMap::new());
         for (path, content) in contents {
             let before = context.before.folders.iter().find(|it| it.path == path);
-            let (files, layout) = (files(&path), layouts.get(&path));
-            let hash = layout::hash(&files);
-            let has_changed = before.is_none_or(|it| it.failed_with != hash);
-            hashes.insert(path.clone(), hash);
             parts.push(Part {
                 content: content.map_err(|obstacle| {
                     obstacles.insert(path.clone(), obstacle);
-                    sound_objects(&files, layout)
+                    sound(&path)
                 }),
-                has_changed,
+                has_changed: has_changed(&path),
                 was_complete: before.is_some_and(|it| !it.time.is_empty()),
                 is_settled: false,
                 name: path,
@@ -230,6 +239,7 @@ impl Folders {
             warnings,
             unopened,
             hashes,
+            chart_configs,
         })
     }
 
@@ -252,6 +262,12 @@ impl Folders {
                 is_settled: false,
             }),
         }
+    }
+
+    /// Notes what `folder` owns beside its objects.
+    pub fn note_configs(&self, folder: &mut Folder) {
+        let configs = self.chart_configs.get(&folder.path);
+        folder.chart_configs = configs.cloned().unwrap_or_default();
     }
 
     /// Notes with which files `folder` has its problem, so that a later pass knows whether it has changed.
@@ -277,31 +293,7 @@ impl Reader<'_> {
             }
         }
         let content = match layout {
-            Layout::Plain(files) => {
-                let mut unparsed = Vec::new();
-                let contents: Vec<_> = files
-                    .iter()
-                    .map(|file| self.read_file(file, &mut unparsed))
-                    .collect();
-                // A folder that has no manifest, and had none, may be another tool's.
-                let mut former = self.context.before.folders.iter();
-                let is_application = self.manifests.len() > count
-                    || former.any(|it| it.path == path && it.objects > 0);
-                let (mut errors, paths) = (
-                    Vec::new(),
-                    if is_application {
-                        &mut self.manifests
-                    } else {
-                        &mut self.skipped
-                    },
-                );
-                for (file, error) in unparsed {
-                    paths.push(file);
-                    errors.push(Err(error));
-                }
-                let contents: Result<Vec<_>, _> = contents.into_iter().chain(errors).collect();
-                contents.map(|it| it.concat()).map_err(Obstacle::Broken)
-            }
+            Layout::Plain(files) => self.read_files(path, files).map_err(Obstacle::Broken),
             Layout::Kustomization(inputs) => self
                 .opened(inputs)
                 .map_err(Obstacle::Broken)
@@ -343,43 +335,43 @@ impl Reader<'_> {
         (self.manifests.len() > count).then(|| content.map(place))
     }
 
-    /// Adds to `unparsed` the path and the error of a file that is no YAML, and shows no sign of being a manifest.
-    fn read_file(
+    /// A file that cannot be parsed fails a folder that declares objects, or is recorded as their owner.
+    fn read_files(&mut self, folder: &str, files: &[&str]) -> Result<Vec<Object>, String> {
+        let (mut contents, mut unparsed) = (Vec::new(), Vec::new());
+        for &path in files {
+            match Reading::of(path, &self.checkout.tree.files[path], &mut self.bytes_left) {
+                Reading::Manifest(values) => {
+                    self.manifests.push(path.to_owned());
+                    contents.push(values.and_then(|it| self.objects_in(path, it)));
+                }
+                Reading::Foreign => self.skipped.push(path.to_owned()),
+                Reading::Unparsed(error) => unparsed.push((path.to_owned(), Err(error))),
+            }
+        }
+        let mut former = self.context.before.folders.iter();
+        let (paths, errors): (Vec<_>, Vec<_>) = unparsed.into_iter().unzip();
+        if contents.is_empty() && !former.any(|it| it.path == folder && it.objects > 0) {
+            self.skipped.extend(paths);
+        } else {
+            self.manifests.extend(paths);
+            contents.extend(errors);
+        }
+        Ok(contents
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()?
+            .concat())
+    }
+
+    fn objects_in(
         &mut self,
         path: &str,
-        unparsed: &mut Vec<(String, String)>,
+        values: Vec<(usize, Value)>,
     ) -> Result<Vec<Object>, String> {
-        // The settings of other tools may have an `apiVersion` or a `kind`, but no name of an object.
-        let is_object = |(_, it): &(usize, Value)| {
-            let is_built_in = registry::served()
-                .any(|kind| it["kind"] == kind.kind && it["apiVersion"] == *kind.api_version());
-            is_built_in
-                || !(it["metadata"].is_null() || it["apiVersion"].is_null() && it["kind"].is_null())
-        };
-        let bytes = &self.checkout.tree.files[path];
-        let values = match tree::values_of(path, bytes, &mut self.bytes_left) {
-            Ok(Some(values)) if values.is_empty() || values.iter().any(is_object) => Ok(values),
-            Ok(_) => {
-                self.skipped.push(path.to_owned());
-                return Ok(Vec::new());
-            }
-            Err(error) => {
-                let error = format!("{path}: {error}. {LEAVE_OUT}");
-                if yaml::decode(bytes)
-                    .is_ok_and(|it| !it.contains("apiVersion") && !it.contains("metadata"))
-                {
-                    unparsed.push((path.to_owned(), error));
-                    return Ok(Vec::new());
-                }
-                Err(error)
-            }
-        };
-        self.manifests.push(path.to_owned());
         let object = |(number, value)| {
             let (origin, value) = (format!("{path}, document {number}"), self.stand_in(value));
             tree::object_of(origin, value, self.context.secret.as_ref())
         };
-        let objects: Vec<_> = values?.into_iter().map(object).collect::<Result<_, _>>()?;
+        let objects: Vec<_> = values.into_iter().map(object).collect::<Result<_, _>>()?;
         for object in &objects {
             self.hide(object.value());
         }

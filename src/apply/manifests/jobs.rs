@@ -44,6 +44,11 @@ pub trait Shell {
         input: Vec<u8>,
         output: &mut Output,
     ) -> Result<i32, String>;
+
+    /// Runs `work`, which may take seconds.
+    async fn compute(&self, work: Box<dyn FnOnce() -> Printed + Send>) -> Result<Printed, String> {
+        Ok(work())
+    }
 }
 
 /// What a command has written.
@@ -181,10 +186,11 @@ impl Jobs<'_> {
     }
 
     /// Each run has a folder of its own, because one that was given up may go on.
-    async fn run(&self, pod: &Value, rendering: &Rendering, number: usize) -> Rendered {
-        let own = match rendering.tool {
-            Tool::Helm => lookup::own_objects(self.api, &rendering.folder).await,
-            Tool::Kustomize => Ok(Vec::new()),
+    async fn run(&self, pod: &Value, rendering: &Arc<Rendering>, number: usize) -> Rendered {
+        let own = if rendering.is_repeated {
+            lookup::own_objects(self.api, &rendering.folder).await
+        } else {
+            Ok(Vec::new())
         };
         let own = own.map_err(|it| format!("its objects cannot be read: {}", it.message))?;
         let run = async |letter: char, objects: &[Value]| {
@@ -195,29 +201,30 @@ impl Jobs<'_> {
                 without(&error, &secrets.flat_map(words_of).collect::<Vec<_>>())
             })
         };
-        let mut printed = Printed::default();
-        (printed.first, printed.seen) = run('a', &own).await?;
+        let mut printed = run('a', &own).await?;
         if rendering.is_repeated {
-            printed.second = Some(run('b', &own).await?.0).filter(|it| *it != printed.first);
+            printed.second = Some(run('b', &own).await?.first).filter(|it| *it != printed.first);
         }
         if !printed.seen.is_empty() {
             printed.blind = match run('c', &[]).await {
                 // The chart needs what it looks up, so it has not drawn that.
                 Err(error) if error.ends_with(TEMPLATES_FAILED) => None,
-                result => Some(result?.0).filter(|it| *it != printed.first),
+                result => Some(result?.first).filter(|it| *it != printed.first),
             };
         }
-        Ok(Arc::new(printed))
+        let rendering = rendering.clone();
+        let work = Box::new(move || printed.with_proofs(&rendering, &own));
+        Ok(Arc::new(self.shell.compute(work).await?))
     }
 
-    /// Returns the output, and those of `objects` that `lookup` has found.
+    /// `lookup` may find `objects`.
     async fn run_once(
         &self,
         pod: &Value,
         rendering: &Rendering,
         objects: &[Value],
         id: &str,
-    ) -> Result<(String, Vec<Value>), String> {
+    ) -> Result<Printed, String> {
         let (tool, folder) = (
             rendering.tool.name(),
             format!("/tmp/{}-{id}", text(&pod["metadata"]["name"])),
@@ -258,7 +265,12 @@ impl Jobs<'_> {
         let complaint = complaint.split_whitespace().collect::<Vec<_>>().join(" ");
         match code {
             0 => match String::from_utf8(output.stdout) {
-                Ok(text) => Ok((text, lookup::seen(objects, &stderr))),
+                Ok(first) => Ok(Printed {
+                    first,
+                    seen: lookup::seen(objects, &stderr),
+                    lacks_lookup: !stderr.contains(lookup::SERVED),
+                    ..Printed::default()
+                }),
                 Err(_) => Err("its output is not UTF-8".to_owned()),
             },
             NOT_FOUND => Err(format!(

@@ -17,6 +17,8 @@ use crate::kinds::Kinds;
 
 /// Begins each line of the standard error that names an answer which Helm has got.
 const GIVEN: &str = "kagero-lookup: ";
+/// In the standard error, unless the image cannot serve `lookup`.
+pub(super) const SERVED: &str = "kagero-lookup-served";
 const JSON: &str = "application/json";
 /// All groups in one answer. Otherwise Helm asks for each at once, and `nc` queues only one connection.
 const DISCOVERY: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";

@@ -1,7 +1,7 @@
 //! [`Memory`]: what the cluster stores of the tools' work, so that it outlives a leader and a removed chart.
 //!
 //! - An *output* is stored before any of it is applied, under the hash of its inputs. It goes when no folder needs it,
-//!   and is outdated when a value changes that its chart has looked up.
+//!   or with the record. It is outdated when a value changes that its chart has looked up.
 //! - An object with random values is *remembered* before it is pruned. That goes when the object is back, or when the
 //!   claims are gone that its values may open.
 
@@ -21,8 +21,9 @@ use self::looked_up::LookedUp;
 use super::MARKER_NAMESPACE;
 use super::folders::{Folders, Obstacle};
 use super::printed::Printed;
+use super::record;
 use super::rendering::{Images, Rendering, Results};
-use crate::api::{Api, take, text};
+use crate::api::{Api, take, text, uid};
 use crate::kinds::Kinds;
 use crate::parts::{Outcome, Parts};
 use crate::report::Identity;
@@ -40,6 +41,9 @@ pub struct Memory {
     /// The names of the outputs whose charts must run again.
     outdated: BTreeSet<String>,
     remembered: Vec<Remembered>,
+    has_pieces: bool,
+    /// The `ownerReferences` of an output: the record, which is deleted when following stops for good.
+    owners: Value,
 }
 
 /// The outputs that are yet to be stored.
@@ -83,6 +87,14 @@ pub(super) async fn remembered_of(
     Ok(own.filter_map(pair).collect())
 }
 
+/// Deletes all outputs, for a cluster that applies its commits as a whole.
+pub async fn forget_outputs(api: &dyn Api) -> Result<(), Status> {
+    for output in Output::among(&item::list(api).await?, RENDERED) {
+        output.delete(api).await?;
+    }
+    item::collect_pieces(api).await
+}
+
 impl Memory {
     /// Reads it. Only the output of these `images` counts.
     pub async fn load(api: &dyn Api, images: &Images) -> Result<Self, Status> {
@@ -95,7 +107,16 @@ impl Memory {
                 }
             }
         }
+        let config_maps = ResourceName::new("", "v1", "configmaps");
+        let record = api
+            .get(&config_maps, MARKER_NAMESPACE, record::NAME)
+            .await?;
+        let owners = record.map(|it| {
+            json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": record::NAME, "uid": uid(&it)}])
+        });
         Ok(Self {
+            owners: owners.unwrap_or_default(),
+            has_pieces: secrets.iter().any(item::is_piece),
             images: images.clone(),
             outputs,
             outdated,
@@ -122,15 +143,6 @@ impl Memory {
         former.filter_map(Item::content).find(|it| it.is_like(new))
     }
 
-    /// Whether the output of `rendering` takes the place of one with other files or other looked-up values.
-    pub(super) fn is_change(&self, rendering: &Rendering) -> bool {
-        let source = rendering.source_hash();
-        self.outputs.iter().any(|it| {
-            (&it.about.folder, &it.about.release) == (&rendering.folder, &rendering.release)
-                && (it.about.source != source || self.outdated.contains(&it.name))
-        })
-    }
-
     fn name_of(&self, rendering: &Rendering) -> String {
         format!("kagero-{RENDERED}-{}", rendering.hash(&self.images))
     }
@@ -146,8 +158,8 @@ impl Memory {
         });
     }
 
-    /// Packs the new outputs of the folders that can be applied, which may take a second. Warns of those that are too large.
-    pub fn additions(&self, folders: &mut Folders, results: &Results) -> Additions {
+    /// Packs the new outputs of the folders that can be applied, which may take a second.
+    pub fn additions(&self, folders: &Folders, results: &Results) -> Additions {
         let mut additions = Vec::new();
         for rendering in (folders.renderings.iter()).filter(|it| self.output(it).is_none()) {
             let (Some(Ok(printed)), Some(Ok(latest)), Some(objects)) = (
@@ -169,12 +181,6 @@ impl Memory {
                 looked_up: LookedUp::all(latest, objects),
             };
             let output = Item::new(RENDERED, self.name_of(rendering), about, &*printed);
-            if !output.has_content() {
-                folders.warnings.push(format!(
-                    "the output of {} is too large to be stored, so each new leader renders it again; split the folder, or the chart",
-                    rendering.folder
-                ));
-            }
             additions.push((rendering.clone(), output));
         }
         Additions(additions)
@@ -191,11 +197,12 @@ impl Memory {
         let mut unstored = folders.renderings.clone();
         unstored.retain(|it| self.output(it).is_none());
         for (rendering, output) in additions {
-            if let Err(Status { message, .. }) = output.save(api, &self.outputs).await {
+            if let Err(Status { message, .. }) = output.save(api, &self.outputs, &self.owners).await
+            {
                 let why =
                     format!("its output cannot be stored as a Secret in kube-system: {message}");
                 folders.fail(&rendering.folder, &why);
-            } else if output.has_content() {
+            } else {
                 unstored.remove(&rendering);
             }
         }
@@ -259,13 +266,7 @@ impl Memory {
             about,
             &live,
         );
-        if !item.has_content() {
-            return Err(Status::bad_request(format!(
-                "{} is too large; save it, and delete it yourself",
-                item.about.object
-            )));
-        }
-        item.save(api, &self.remembered).await
+        item.save(api, &self.remembered, &Value::Null).await
     }
 
     /// Deletes what is not needed after the pass over `folders`.
@@ -288,10 +289,18 @@ impl Memory {
                 output.delete(api).await?;
             }
         }
+        self.collect_remembered(api, &folders.set).await?;
+        if self.has_pieces {
+            item::collect_pieces(api).await?;
+        }
+        Ok(())
+    }
+
+    async fn collect_remembered(&self, api: &dyn Api, set: &Parts) -> Result<(), Status> {
         if self.remembered.is_empty() {
             return Ok(());
         }
-        let (declared, left) = (declared(&folders.set), claims(api).await?);
+        let (declared, left) = (declared(set), claims(api).await?);
         for item in &self.remembered {
             let AboutObject { object, claims, .. } = &item.about;
             let is_back = declared.contains(&object.identity())

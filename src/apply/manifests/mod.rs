@@ -12,6 +12,7 @@ pub mod jobs;
 mod layout;
 mod lookup;
 pub mod memory;
+mod passwords;
 pub mod printed;
 pub mod record;
 pub mod rendering;

@@ -3,9 +3,11 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::file;
+use super::rendering::Rendering;
 use super::tree::{self, PARSED_BYTES_MAX};
+use super::{file, passwords};
 use crate::annotations::mark_only_created;
+use crate::random::hashes::{self, Proofs};
 use crate::target::encode_string_data;
 use crate::{Object, text};
 
@@ -23,14 +25,46 @@ pub struct Printed {
     pub(super) seen: Vec<Value>,
     /// If there are any, a run in which it finds nothing. That shows what the chart has once drawn.
     pub(super) blind: Option<String>,
+    /// Whether `lookup` could find nothing: in a Kustomization, or with an image that cannot serve it.
+    #[serde(default)]
+    pub(super) lacks_lookup: bool,
+    /// See [`Self::with_proofs`].
+    #[serde(default)]
+    pub(super) hashes: Proofs,
 }
 
 impl Printed {
+    /// Finds out which hashes have a fixed password, and whether those in the folder's `own` objects fit it. That may take
+    /// seconds.
+    pub(crate) fn with_proofs(mut self, rendering: &Rendering, own: &[Value]) -> Self {
+        let read = |run: &str| parse(run, &mut { PARSED_BYTES_MAX }).ok();
+        // An output that cannot be parsed fails its folder in `objects`.
+        let second = self.second.as_deref().and_then(read);
+        let Some((second, first)) = second.and_then(|it| Some((it, read(&self.first)?))) else {
+            return self;
+        };
+        let mut found = Vec::new();
+        for (index, value) in first.iter().enumerate() {
+            let live = in_cluster(own, value).unwrap_or(&Value::Null);
+            found.extend(hashes::in_object(
+                value,
+                in_other_run(&second, index, value),
+                live,
+            ));
+        }
+        if !found.is_empty() {
+            let passwords = passwords::candidates(rendering, first.iter().chain(&self.seen));
+            self.hashes = Proofs::find(found, passwords);
+        }
+        self
+    }
+
     /// Whether both differ only in lines that one of them draws at random.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let runs = [self, other].map(|it| [&it.first, it.second.as_ref().unwrap_or(&it.first)]);
         let [[a, a2], [b, b2]] = runs.map(|it| it.map(|run| run.lines().collect::<Vec<_>>()));
         [&a2, &b, &b2].iter().all(|it| it.len() == a.len())
+            && self.hashes.is_like(&other.hashes)
             && (0..a.len()).all(|at| a[at] == b[at] || a[at] != a2[at] || b[at] != b2[at])
     }
 
@@ -47,15 +81,16 @@ impl Printed {
         let (second, blind, first) = (second?, blind?, first?);
         let mut objects = Vec::new();
         for (index, value) in first.iter().enumerate() {
-            // The name may be random too.
-            let in_place = second.get(index).filter(|it| it["kind"] == value["kind"]);
-            let other = namesake(&second, value).or(in_place).unwrap_or(value);
-            let (mut other, seen) = (other.clone(), self.seen_as(value));
+            let mut other = in_other_run(&second, index, value).clone();
+            let (mut value, seen) = (value.clone(), self.seen_as(value));
+            self.hashes.apply_to(&mut value, &mut other);
+            let value = &value;
             if let Some(blind) = namesake(&blind, value) {
                 add_former_draws(&mut other, blind, seen.unwrap_or(&Value::Null));
             }
             let mut object = tree::object_of(origin.to_owned(), value.clone(), None)?;
             object.other_run = (other != *value || seen.is_some()).then(|| Box::new(other));
+            object.lacks_lookup = self.lacks_lookup;
             objects.push(object);
         }
         // Some charts print an object only while it is absent. It must not be pruned.
@@ -88,14 +123,24 @@ impl Printed {
         })
     }
 
-    /// A chart may leave out the namespace.
     fn seen_as(&self, printed: &Value) -> Option<&Value> {
-        let [kind, namespace, name] = name_of(printed);
-        self.seen.iter().find(|it| {
-            let seen = name_of(it);
-            seen == [kind, namespace, name] || namespace.is_empty() && seen == [kind, seen[1], name]
-        })
+        in_cluster(&self.seen, printed)
     }
+}
+
+/// A chart may leave out the namespace.
+fn in_cluster<'a>(all: &'a [Value], printed: &Value) -> Option<&'a Value> {
+    let [kind, namespace, name] = name_of(printed);
+    all.iter().find(|it| {
+        let live = name_of(it);
+        live == [kind, namespace, name] || namespace.is_empty() && live == [kind, live[1], name]
+    })
+}
+
+/// The object at `index` of the first run, as `run` has it. Its name may be random too.
+fn in_other_run<'a>(run: &'a [Value], index: usize, value: &'a Value) -> &'a Value {
+    let in_place = run.get(index).filter(|it| it["kind"] == value["kind"]);
+    namesake(run, value).or(in_place).unwrap_or(value)
 }
 
 fn parse(output: &str, bytes_left: &mut usize) -> Result<Vec<Value>, String> {
@@ -170,6 +215,7 @@ mod tests {
                     .map(|it| map(it, "new", "blind"))
                     .concat(),
             ),
+            ..Printed::default()
         };
         let objects = printed.objects("shop", &mut (1 << 20)).unwrap();
         let [always, once] = &objects[..] else {

@@ -12,7 +12,7 @@ use super::{MARKER_NAMESPACE, Manifest, marker_key};
 
 /// The ConfigMap's path in the API.
 pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kagero-manifests";
-const NAME: &str = "kagero-manifests";
+pub(super) const NAME: &str = "kagero-manifests";
 /// With this annotation on the ConfigMap nothing is applied, so that a repair by hand stays.
 pub const PAUSED: &str = "kagero.dev/paused";
 /// A key inside the status, which every leader replaces whole. So it never outlives its problem.
@@ -116,6 +116,9 @@ pub struct Folder {
     /// A hash of its files, if it had a problem when objects were last pruned.
     #[serde(rename = "failedWith", skip_serializing_if = "String::is_empty")]
     pub failed_with: String,
+    /// The HelmChartConfigs that it declares, or may while it cannot be read. The inventory has none of them.
+    #[serde(rename = "chartConfigs", skip_serializing_if = "BTreeSet::is_empty")]
+    pub chart_configs: BTreeSet<String>,
 }
 
 /// What a folder with a Kustomization or a chart is.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kagero_resource::kinds::registry;
 use kagero_resource::schema::document::yaml;
 use kagero_trust::ClusterSecret;
 use serde_json::Value;
@@ -12,7 +13,7 @@ use crate::{Object, Set, SetId, sealed};
 /// The memory for the parsed objects of a commit. Whatever is pushed, a small leader must survive it.
 #[doc(hidden)]
 pub const PARSED_BYTES_MAX: usize = 64 << 20;
-pub(super) const LEAVE_OUT: &str = "If the file is not meant for the cluster, end the URL with #FOLDER, or mark the file export-ignore in .gitattributes";
+const LEAVE_OUT: &str = "If the file is not meant for the cluster, end the URL with #FOLDER, or mark the file export-ignore in .gitattributes";
 
 pub(super) const NO_OBJECT: &str =
     "no *.yaml, *.yml or *.json file has an object: check the branch and the folder";
@@ -145,7 +146,7 @@ fn refuse_templates(path: &str) -> Result<(), String> {
 
 /// The documents of a file with their numbers; `None` for an empty file, and for another tool's,
 /// which has no `apiVersion` and no `kind`.
-pub(super) fn values_of(
+fn values_of(
     path: &str,
     bytes: &[u8],
     bytes_left: &mut usize,
@@ -175,6 +176,41 @@ pub(super) fn values_of(
         ));
     }
     Ok(Some(file.objects))
+}
+
+/// What a file beside others of any kind is.
+pub(super) enum Reading {
+    /// Its documents with their numbers, or its mistake.
+    Manifest(Result<Vec<(usize, Value)>, String>),
+    /// No document names an object.
+    Foreign,
+    /// No YAML, and without the keys that any object has.
+    Unparsed(String),
+}
+
+impl Reading {
+    pub(super) fn of(path: &str, bytes: &[u8], bytes_left: &mut usize) -> Self {
+        // The settings of other tools may have an `apiVersion` or a `kind`, but no name of an object.
+        let is_object = |(_, it): &(usize, Value)| {
+            let is_built_in = registry::served()
+                .any(|kind| it["kind"] == kind.kind && it["apiVersion"] == *kind.api_version());
+            is_built_in
+                || !(it["metadata"].is_null() || it["apiVersion"].is_null() && it["kind"].is_null())
+        };
+        let lacks_keys = || {
+            yaml::decode(bytes)
+                .is_ok_and(|it| !it.contains("apiVersion") && !it.contains("metadata"))
+        };
+        let values = values_of(path, bytes, bytes_left);
+        match values.map_err(|error| format!("{path}: {error}. {LEAVE_OUT}")) {
+            Ok(Some(values)) if values.is_empty() || values.iter().any(is_object) => {
+                Self::Manifest(Ok(values))
+            }
+            Ok(_) => Self::Foreign,
+            Err(error) if lacks_keys() => Self::Unparsed(error),
+            Err(error) => Self::Manifest(Err(error)),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::{is_word, pieces, visit};
+use super::{hashes, is_word, pieces, visit};
+use crate::api::text;
 use crate::report::Reference;
 
 /// So many bytes that both runs have count as fixed.
@@ -17,7 +18,6 @@ const DRAW_BYTES_MIN: usize = 5;
 const SAME_BYTES: usize = 8;
 /// A shorter word in hexadecimal is not taken for a hash.
 const HASH_BYTES_MIN: usize = 8;
-const BCRYPT: [&[u8]; 4] = [b"$2a$", b"$2b$", b"$2y$", b"$apr1$"];
 
 /// A field that a chart draws at random.
 pub(crate) struct Field<'a> {
@@ -31,6 +31,10 @@ pub(crate) struct Field<'a> {
     live: Option<Text>,
     /// Such an object is new with each draw, so only what it has literally is compared.
     has_random_name: bool,
+    /// See [`crate::Object::lacks_lookup`].
+    pub(crate) lacks_lookup: bool,
+    /// By the usual label; "" if it is not known. A Kustomization may have several.
+    release: String,
 }
 
 /// A value with its decodings, in lower case.
@@ -51,6 +55,7 @@ pub(crate) fn fields<'a>(
     live: &Value,
 ) -> Vec<Field<'a>> {
     let has_random_name = new["metadata"]["name"] != other["metadata"]["name"];
+    let release = text(&new["metadata"]["labels"]["app.kubernetes.io/instance"]);
     let mut fields = Vec::new();
     visit(
         &mut new.clone(),
@@ -67,6 +72,8 @@ pub(crate) fn fields<'a>(
                     new: text(new),
                     live: (!live.is_null()).then(|| text(live)),
                     has_random_name,
+                    lacks_lookup: false,
+                    release: release.to_owned(),
                 });
             }
         },
@@ -84,8 +91,8 @@ pub(crate) fn disagreement<'a>(fields: &[Field<'a>]) -> Option<(&'a Reference, S
     let mut holders: Vec<_> = kept.iter().map(|it| it.holder.to_string()).collect();
     holders.dedup();
     let message = format!(
-        "the chart {how} {} from the same random value as {} of {}, but the cluster has another one there, and the chart does not \
-         look it up. Set that value in the chart's values, or write {} into the cluster by hand, with the value that fits. To draw \
+        "the chart {how} {} from the same random value as {} of {}, but the cluster has another one there, and the chart has not \
+         looked it up. Set that value in the chart's values, or write {} into the cluster by hand, with the value that fits. To draw \
          all values anew instead, delete {}",
         new.path,
         old.path,
@@ -118,6 +125,10 @@ impl Field<'_> {
         let is_opaque = self.new.has_hash()
             || other.new.has_hash()
             || !self.new.pems.is_empty() && !other.new.pems.is_empty();
+        // Where `lookup` finds nothing, a chart draws again what it would have copied.
+        let is_other_release =
+            !self.release.is_empty() && !other.release.is_empty() && self.release != other.release;
+        let is_opaque = is_opaque || other.lacks_lookup && !is_other_release;
         let is_drawn = |it: &Self| it.new.long_draws().next().is_some() || !it.new.pems.is_empty();
         let is_new = other.live.is_none() && !other.has_random_name;
         (is_opaque && is_new && is_drawn(self) && is_drawn(other)).then_some("may make")
@@ -208,7 +219,7 @@ impl Text {
                 && !beside.contains(&Some(b"-"))
                 && self.long_draws().any(|it| overlaps(it, word))
         };
-        BCRYPT.iter().any(|it| contains(&self.all, it)) || pieces.iter().enumerate().any(is_hash)
+        !hashes::in_text(&self.all).is_empty() || pieces.iter().enumerate().any(is_hash)
     }
 }
 
@@ -326,6 +337,29 @@ mod tests {
             message(password, |run| (run < 2).then(|| pem(OTHERS[run]))),
             None
         );
+    }
+
+    #[test]
+    fn without_lookup_any_new_draw_of_the_release_may_be_a_second_password() {
+        let reference = Reference::new("v1", "ConfigMap", "shop", "db");
+        let field = |release: &str, draws: &[&str]| {
+            let [new, other, live] = [0, 1, 2].map(|run| {
+                let labels = json!({"app.kubernetes.io/instance": release});
+                json!({"metadata": {"labels": labels}, "data": {"a": draws.get(run)}})
+            });
+            let mut field = fields([&reference; 2], &new, &other, &live).remove(0);
+            field.lacks_lookup = true;
+            field
+        };
+        for (release, draws, disagrees) in [
+            ("db", &OTHERS[..2], true),
+            ("", &OTHERS[..2], true),
+            ("other", &OTHERS[..2], false),
+            ("db", &OTHERS[..], false),
+        ] {
+            let both = [field("db", &DRAWS), field(release, draws)];
+            assert_eq!(disagreement(&both).is_some(), disagrees, "{release}");
+        }
     }
 
     #[test]

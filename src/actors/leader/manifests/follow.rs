@@ -17,6 +17,7 @@ use actix::Recipient;
 use kagero_api::admission::Admission;
 use kagero_apply::manifests::checkout::Checkout;
 use kagero_apply::manifests::jobs::Jobs;
+use kagero_apply::manifests::memory::forget_outputs;
 use kagero_apply::manifests::record::{Mode, Record, path_hash, path_hashes, version_name};
 use kagero_apply::manifests::rendering::Images;
 pub use kagero_apply::manifests::source::{FetchError, Source};
@@ -127,7 +128,10 @@ impl Follower {
             };
             return self.follow(deps, &whole, &renderer).await;
         };
-        let (api, shell) = (self.api(), Pods(pods));
+        let (api, shell) = (
+            self.api(),
+            Pods(pods, self.workers.for_flow(MANIFESTS_USER)),
+        );
         let jobs = Jobs {
             api: &api,
             shell: &shell,
@@ -284,6 +288,9 @@ impl Follower {
                     }
                 }
             })?;
+        if let Err(status) = forget_outputs(&self.api()).await {
+            tracing::warn!(%status, "--manifests: stored output that is not needed stays until the next pass");
+        }
         let mut is_new = commit != before.commit || before.time.is_empty();
         let mut kept = Vec::new();
         for change in &report.changes {

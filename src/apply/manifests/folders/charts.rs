@@ -1,15 +1,17 @@
 //! Puts the objects that the tools have printed in their place, also those of k3s' `HelmChart`s.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Content, Obstacle, Reader};
-use crate::Object;
-use crate::manifests::checkout::words;
+use crate::manifests::record::Record;
 use crate::manifests::rendering::{Rendering, without};
 use crate::manifests::traefik_config;
 use crate::manifests::{NAMESPACE_DEFAULT, helm_chart};
-use crate::random::derived::renew_hashes;
+use crate::{Object, Reference};
+
+/// The HelmChartConfigs of each folder, as `NAMESPACE/NAME`. The namespace "" stands for any.
+type Configs = BTreeMap<String, BTreeSet<String>>;
 
 impl Reader<'_> {
     /// The objects of a folder that is a chart or a Kustomization.
@@ -26,13 +28,14 @@ impl Reader<'_> {
         let origin = format!("{origin} ({})", rendering.tool.name());
         let results = &self.context.results;
         let result = results.get(&rendering);
-        let is_change = rendering.is_repeated && results.memory.is_change(&rendering);
         self.renderings.insert(Arc::new(rendering));
         let printed = result.ok_or(Obstacle::Unrendered)?;
         let printed = printed.map_err(|it| format!("{origin}: {}", without(&it, &self.hidden)))?;
         let mut objects = printed.objects(&origin, &mut self.bytes_left)?;
-        if is_change {
-            renew_hashes(&mut objects);
+        if printed.hashes.is_incomplete {
+            self.warnings.push(format!(
+                "{origin}: the password of a hash is not among the chart's values, so that hash stays as the cluster has it. If you change the password, delete the object with the hash"
+            ));
         }
         for object in &mut objects {
             object.place(namespace);
@@ -42,10 +45,10 @@ impl Reader<'_> {
     }
 
     /// Replaces each HelmChart by its objects, unless the cluster has a controller for it.
-    pub(super) fn expand_charts<'f>(
+    pub(super) fn expand_charts(
         &mut self,
         contents: &mut BTreeMap<String, Content>,
-        files: impl Fn(&str) -> Vec<(&'f str, &'f [u8])>,
+        configs: &Configs,
     ) {
         let served = format!("{}/v1/{}", helm_chart::GROUP, helm_chart::CHART);
         let all = || contents.values().flatten().flatten();
@@ -58,7 +61,7 @@ impl Reader<'_> {
         }
         let unknown: Vec<_> = contents
             .iter()
-            .filter_map(|(path, it)| Some((path, it.as_ref().err()?, files(path))))
+            .filter_map(|(path, it)| Some((path, it.as_ref().err()?)))
             .collect();
         let mut expanded = Vec::new();
         for (path, objects) in contents
@@ -79,16 +82,20 @@ impl Reader<'_> {
                             &*it.reference.name,
                         ) == wanted
                     });
-                    match unknown
-                        .iter()
-                        .find(|(.., it)| found.is_none() && may_hold(it, kind, name))
-                    {
-                        Some((_, Obstacle::Unrendered, _)) => Err(Obstacle::Unrendered),
-                        Some((path, ..)) => Err(format!(
-                            "{path} may hold its {kind}, and cannot be read now"
-                        )
-                        .into()),
-                        None => Ok(found),
+                    if found.is_some() {
+                        return Ok(found);
+                    } else if unknown.iter().any(|(_, it)| **it == Obstacle::Unrendered) {
+                        return Err(Obstacle::Unrendered);
+                    }
+                    // Without its HelmChartConfig a chart would undo its settings.
+                    let names = [&*chart.reference.namespace, ""].map(|it| format!("{it}/{name}"));
+                    let is_owner = |folder: &str| {
+                        kind == helm_chart::CONFIG
+                            && names.iter().any(|it| configs[folder].contains(it))
+                    };
+                    match unknown.iter().find(|(folder, _)| is_owner(folder)) {
+                        Some((folder, _)) => Err(may_hold_config(folder).into()),
+                        None => Ok(None),
                     }
                 };
                 results.push(self.render_chart(path, chart, find));
@@ -141,10 +148,66 @@ impl Reader<'_> {
     }
 }
 
-/// Without its values a chart would undo its settings, so any doubt counts.
-fn may_hold(files: &[(&str, &[u8])], kind: &str, name: &str) -> bool {
-    files.iter().any(|(_, bytes)| {
-        let text = String::from_utf8_lossy(bytes);
-        text.contains(kind) && words(&text).any(|it| it == name)
-    })
+/// A folder that cannot be read has those that it is recorded with, and those in its `sound` files. If it `has_changed`,
+/// it is also the heir of those that have vanished.
+pub(super) fn configs(
+    contents: &BTreeMap<String, Content>,
+    before: &Record,
+    has_changed: impl Fn(&str) -> bool,
+    sound: impl Fn(&str) -> Vec<Reference>,
+) -> Configs {
+    let name = |it: &Reference| {
+        let is_config = (it.group(), &*it.kind) == (helm_chart::GROUP, helm_chart::CONFIG);
+        is_config.then(|| format!("{}/{}", it.namespace, it.name))
+    };
+    let declared = |objects: &[Object]| -> BTreeSet<_> {
+        objects
+            .iter()
+            .filter_map(|it| name(&it.reference))
+            .collect()
+    };
+    let mut configs: Configs = (contents.iter())
+        .map(|(path, it)| {
+            (
+                path.clone(),
+                it.as_deref().map(declared).unwrap_or_default(),
+            )
+        })
+        .collect();
+    let is_unread = |path: &str| contents.get(path).is_some_and(Result::is_err);
+    let vanished: Vec<_> = (before.folders.iter())
+        .filter(|it| !is_unread(&it.path))
+        .flat_map(|it| &it.chart_configs)
+        .filter(|name| !configs.values().any(|it| it.contains(*name)))
+        .collect();
+    for (path, own) in configs.iter_mut().filter(|(path, _)| is_unread(path)) {
+        own.extend(sound(path).iter().filter_map(name));
+        if has_changed(path) {
+            own.extend(vanished.iter().copied().cloned());
+        }
+        for folder in &before.folders {
+            if folder.path == *path {
+                own.extend(folder.chart_configs.iter().cloned());
+            }
+            // A record of c41cf81e has only these words, in the problem of the chart's folder.
+            if folder
+                .problem
+                .ends_with(&format!(": {}", may_hold_config(path)))
+            {
+                let charts = contents.get(&folder.path).into_iter().flatten().flatten();
+                let charts = charts.filter(|it| {
+                    helm_chart::is(it, helm_chart::CHART)
+                        && folder.problem.contains(&format!("{it}: "))
+                });
+                own.extend(
+                    charts.map(|it| format!("{}/{}", it.reference.namespace, it.reference.name)),
+                );
+            }
+        }
+    }
+    configs
+}
+
+fn may_hold_config(folder: &str) -> String {
+    format!("{folder} may hold its HelmChartConfig, and cannot be read now")
 }

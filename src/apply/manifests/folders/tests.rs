@@ -203,6 +203,48 @@ fn a_helm_chart_becomes_its_objects_and_knows_its_random_values() {
 }
 
 #[test]
+fn a_helm_chart_waits_only_for_the_owner_or_the_heir_of_its_config() {
+    let chart =
+        "{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: db}, spec: {chart: db}}";
+    let config = "{apiVersion: helm.cattle.io/v1, kind: HelmChartConfig, metadata: {name: db}}";
+    let (words, lost) = ("metadata: [ # no HelmChartConfig for db", "metadata: [");
+    let mut context = Context::default();
+    let step = |context: &mut Context, others: &[(&str, &str)]| {
+        let files = [&[("db/a.yaml", chart)], others].concat();
+        let folders = Folders::read(&checkout("", &files), context).unwrap();
+        let record = |path: &str| {
+            let mut folder = Folder {
+                path: path.to_owned(),
+                ..Folder::default()
+            };
+            folders.note_configs(&mut folder);
+            folder
+        };
+        context.before.folders = names(&folders).into_iter().map(record).collect();
+        folders.renderings.iter().any(|it| it.folder == "db")
+    };
+    for (others, is_rendered) in [
+        (&[("a/1.yaml", words)][..], true),
+        (&[("a/1.yaml", config)], true),
+        (&[("a/1.yaml", lost)], false),
+        (&[("b/1.yaml", lost)], false),
+        (&[("b/1.yaml", lost)], false),
+        (&[("b/1.yaml", MAP)], true),
+        (&[("b/1.yaml", lost)], true),
+        (&[("b/1.yaml", lost), ("b/2.yaml", config)], false),
+        (&[], true),
+        (&[("c/kustomization.yaml", "resources: []")], false),
+    ] {
+        assert_eq!(step(&mut context, others), is_rendered, "{others:?}");
+    }
+    // As c41cf81e has recorded it.
+    let problem = "db/a.yaml, document 1: HelmChart default/db: a may hold its HelmChartConfig, and cannot be read now";
+    let folder = json!({"path": "db", "problem": problem});
+    context.before.folders = vec![serde_json::from_value(folder).unwrap()];
+    assert!(!step(&mut context, &[("a/1.yaml", lost)]));
+}
+
+#[test]
 fn a_slip_neither_prunes_an_application_nor_applies_its_base() {
     let mut files = [
         ("prod/kustomization.yaml", "resources: [../common]"),

@@ -27,6 +27,7 @@ fi
 
 # Helm 4 has the server check what it prints, which fails for a kind that is yet to come. It does not check files.
 helm template --output-dir="$here/output" "$@" >/dev/null || exit
+[ -z "$nc" ] || echo kagero-lookup-served >&2
 while read -r path; do echo "kagero-lookup: $path" >&2; done <"$here/given"
 
 print() {

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::*;
 use crate::manifests::checkout::Checkout;
 use crate::manifests::folders::{Context, Folders, Obstacle};
-use crate::manifests::memory::Memory;
+use crate::manifests::memory::{Memory, forget_outputs};
 use crate::manifests::printed::Printed;
 use crate::manifests::rendering::Images;
 use crate::manifests::tree::Tree;
@@ -28,8 +28,12 @@ struct Inputs<'a> {
     beside: Option<&'a str>,
     /// An object in another folder.
     elsewhere: Option<&'a str>,
-    /// The Secret that the chart looks up. Its password stands for `@@`.
+    /// The Secret that the chart looks up. Its password stands for `@@`, and decoded for `@plain@`.
     looks_up: Option<&'a str>,
+    /// Among the chart's values.
+    password: &'a str,
+    /// Whether the leader dies before it applies what it has stored.
+    dies: bool,
 }
 
 fn chart<'a>(chart: &'a [&'a str]) -> Inputs<'a> {
@@ -48,7 +52,7 @@ impl Cluster {
 
     /// One pass of a new leader. Returns whether it has rendered, and the problems.
     async fn follow(&self, inputs: Inputs<'_>) -> (bool, String) {
-        let spec = json!({"chart": "db", "valuesContent": inputs.chart.concat()});
+        let spec = json!({"chart": "db", "values": {"password": inputs.password, "version": kagero_trust::short_digest(inputs.chart.concat().as_bytes()).to_string()}});
         let file = json!({"apiVersion": "helm.cattle.io/v1", "kind": "HelmChart", "metadata": {"name": "db"}, "spec": spec});
         let mut tree = Tree::default();
         tree.files.insert("plain/a.yaml".into(), SETTINGS.into());
@@ -79,6 +83,7 @@ impl Cluster {
                         let word = format!("{:o}", kagero_trust::short_digest(seed.as_bytes()));
                         let word: String = word.bytes().map(|it| char::from(it + 60)).collect();
                         let text = text.replace('%', &word).replace("@@", found);
+                        let text = text.replace("@plain@", &decoded(found));
                         let salt = |at| {
                             let digest =
                                 kagero_trust::short_digest(format!("{word}{at}").as_bytes());
@@ -99,13 +104,17 @@ impl Cluster {
                         .collect::<String>()
                 });
                 let printed = Printed::of_runs(&first, &second).having_seen(seen.clone());
+                let printed = printed.with_proofs(&rendering, &[self.stored("secrets/default/db")]);
                 context.results.ended.insert(rendering, Ok(printed.into()));
             }
         }
         let mut folders = Folders::read(&checkout, &context).unwrap();
         assert_eq!(folders.obstacles, [].into());
-        let additions = memory.additions(&mut folders, &context.results);
+        let additions = memory.additions(&folders, &context.results);
         memory.store(self, &mut folders, additions).await;
+        if inputs.dies {
+            return (true, String::new());
+        }
         let outcomes = folders.set.apply(self).await.unwrap();
         memory.collect(self, &folders, &outcomes).await.unwrap();
         memory
@@ -119,13 +128,25 @@ impl Cluster {
         });
         (
             !context.results.ended.is_empty(),
-            problems.map(ToString::to_string).chain(obstacles).collect(),
+            problems
+                .map(ToString::to_string)
+                .chain(obstacles)
+                .chain(folders.warnings.iter().cloned())
+                .collect(),
         )
+    }
+
+    fn plain(&self, key: &str) -> String {
+        decoded(text(&self.stored("secrets/default/db")["data"][key]))
     }
 
     fn password(&self) -> Value {
         self.stored("secrets/default/db")["data"]["password"].clone()
     }
+}
+
+fn decoded(text: &str) -> String {
+    String::from_utf8(STANDARD.decode(text).unwrap()).unwrap()
 }
 
 fn in_default(document: &str) -> String {
@@ -135,32 +156,99 @@ fn in_default(document: &str) -> String {
 #[tokio::test]
 async fn a_hash_follows_a_fixed_password_and_stays_with_a_drawn_one() {
     let cluster = Cluster::for_charts().await;
-    let value = |key: &str| {
-        let stored = cluster.stored("secrets/default/db");
-        String::from_utf8(STANDARD.decode(text(&stored["data"][key])).unwrap()).unwrap()
-    };
-    let mut drawn = None;
-    for fixed in ["first", "second"] {
+    let mut last: Option<[String; 3]> = None;
+    for (fixed, version) in [("first", 1), ("second", 1), ("second", 2)] {
         let secret = format!(
-            "{{apiVersion: v1, kind: Secret, metadata: {{name: db}}, stringData: {{password: %, own: '^%^', users: 'me:^{fixed}^'}}}}"
+            "{{apiVersion: v1, kind: Secret, metadata: {{name: db}}, stringData: {{password: %, own: '^%^', users: 'me:^{fixed}^', version: '{version}'}}}}"
         );
-        assert_eq!(
-            cluster.follow(chart(&[&secret])).await,
-            (true, String::new())
-        );
-        assert!(
-            bcrypt::verify(fixed, &value("users")[3..]).unwrap(),
-            "{fixed}"
-        );
-        assert!(bcrypt::verify(value("password"), &value("own")).unwrap());
-        assert_eq!(*drawn.get_or_insert(value("password")), value("password"));
+        let objects = [&*secret];
+        let inputs = Inputs {
+            password: fixed,
+            ..chart(&objects)
+        };
+        assert_eq!(cluster.follow(inputs).await, (true, String::new()));
+        let now = ["password", "own", "users"].map(|it| cluster.plain(it));
+        assert!(bcrypt::verify(fixed, &now[2][3..]).unwrap(), "{fixed}");
+        if let Some(last) = last.replace(now.clone()) {
+            assert_eq!((&last[..2], last[2] == now[2]), (&now[..2], version == 2));
+        }
         let revision = cluster.revision();
-        assert_eq!(
-            cluster.follow(chart(&[&secret])).await,
-            (false, String::new())
-        );
+        assert_eq!(cluster.follow(inputs).await, (false, String::new()));
         assert_eq!(cluster.revision(), revision);
     }
+}
+
+#[tokio::test]
+async fn a_hash_stays_if_its_password_is_not_found() {
+    let cluster = Cluster::for_charts().await;
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: 'x%', own: '^%^'}}";
+    for password in ["", "a change"] {
+        let (_, said) = cluster
+            .follow(Inputs {
+                password,
+                ..chart(&[secret])
+            })
+            .await;
+        assert!(said.contains("that hash stays"), "{said}");
+        assert!(bcrypt::verify(&cluster.plain("password")[1..], &cluster.plain("own")).unwrap());
+    }
+}
+
+#[tokio::test]
+async fn the_hash_of_a_looked_up_password_follows_it_also_if_the_leader_dies() {
+    let cluster = Cluster::for_charts().await;
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: db}, data: {password: '@@'}, stringData: {own: '^@plain@^'}}";
+    let objects = [secret];
+    let inputs = Inputs {
+        looks_up: Some("db"),
+        ..chart(&objects)
+    };
+    cluster.follow(inputs).await;
+    let inputs = Inputs {
+        password: "a change",
+        ..inputs
+    };
+    cluster.follow(inputs).await;
+    let patch = json!({"data": {"password": "bmV3"}});
+    cluster
+        .patch(&in_default(PASSWORD).replace('%', "a"), patch)
+        .await;
+    cluster
+        .follow(Inputs {
+            dies: true,
+            ..inputs
+        })
+        .await;
+    assert_eq!(cluster.follow(inputs).await, (false, String::new()));
+    assert!(bcrypt::verify("new", &cluster.plain("own")).unwrap());
+}
+
+#[tokio::test]
+async fn a_large_output_is_stored_in_pieces_that_belong_to_the_record() {
+    let cluster = Cluster::for_charts().await;
+    cluster
+        .create("{apiVersion: v1, kind: ConfigMap, metadata: {name: kagero-manifests, namespace: kube-system}}")
+        .await;
+    let mut noise = vec![0; 1_050_000];
+    rand::RngCore::fill_bytes(&mut StdRng::seed_from_u64(1), &mut noise);
+    let comment = format!("# {}", STANDARD.encode(noise));
+    let objects = [CLAIM, &comment];
+    assert_eq!(cluster.follow(chart(&objects)).await, (true, String::new()));
+    assert_eq!(
+        cluster.follow(chart(&objects)).await,
+        (false, String::new())
+    );
+    let secrets = ResourceName::new("", "v1", "secrets");
+    let stored = cluster.list(&secrets, "kube-system").await.unwrap();
+    let owners: Vec<_> = (stored.iter())
+        .map(|it| text(&it["metadata"]["ownerReferences"][0]["name"]))
+        .collect();
+    assert_eq!(owners, ["kagero-manifests"; 3]);
+
+    cluster.follow(chart(&[CLAIM])).await;
+    assert_eq!(cluster.count(STORED), 1);
+    forget_outputs(&cluster).await.unwrap();
+    assert_eq!(cluster.count(STORED), 0);
 }
 
 #[tokio::test]

@@ -50,8 +50,8 @@ impl Pass<'_> {
         };
         let workers = self.follower.workers.for_flow(MANIFESTS_USER);
         let read = move || {
-            let mut folders = Folders::read(&checkout, &context)?;
-            let additions = (context.results.memory).additions(&mut folders, &context.results);
+            let folders = Folders::read(&checkout, &context)?;
+            let additions = (context.results.memory).additions(&folders, &context.results);
             Ok::<_, String>((folders, additions))
         };
         let read = workers.compute(read).await;
@@ -173,6 +173,7 @@ impl Pass<'_> {
             let (mut folder, outcome) = (self.folder_before(path), outcomes.get(path));
             let obstacle = folders.obstacles.get(path);
             folder.rendering = obstacle == Some(&Obstacle::Unrendered);
+            folders.note_configs(&mut folder);
             let problem = match obstacle {
                 Some(Obstacle::Unrendered) => return folder,
                 Some(Obstacle::Broken(why)) => why.clone(),

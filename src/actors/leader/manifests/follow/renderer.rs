@@ -10,9 +10,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use kagero_api::ports::open_stream_message;
 use kagero_apply::manifests::jobs::{CONTAINER, Jobs, Output, Shell};
+use kagero_apply::manifests::printed::Printed;
 use kagero_apply::manifests::rendering::{Rendered, Rendering};
 use kagero_backoff::Backoff;
 use kagero_env::exec::{Exec, ExecOutput};
+use kagero_env::worker_threads::WorkerThreads;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::streams::{OpenStream, StreamTarget};
 use serde_json::Value;
@@ -92,7 +94,7 @@ impl State {
 }
 
 /// Reaches pods through their nodes.
-pub(super) struct Pods<'a>(pub &'a Recipient<OpenStream>);
+pub(super) struct Pods<'a>(pub &'a Recipient<OpenStream>, pub WorkerThreads);
 
 #[async_trait(?Send)]
 impl Shell for Pods<'_> {
@@ -140,5 +142,9 @@ impl Shell for Pods<'_> {
             }
         };
         futures::future::join(sending, receiving).await.1
+    }
+
+    async fn compute(&self, work: Box<dyn FnOnce() -> Printed + Send>) -> Result<Printed, String> {
+        self.1.compute(work).await.map_err(|it| it.to_string())
     }
 }
