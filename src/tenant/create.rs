@@ -210,8 +210,7 @@ impl CreateArgs {
             if inputs != old_inputs {
                 spec.secret_name = store_inputs(&own, name, &inputs).await?;
             }
-            Box::pin(order.carry_out_on(self.options.terms, before.spec.as_ref(), spec.clone()))
-                .await
+            Box::pin(order.change(self.options.consent(), before.spec.as_ref(), spec.clone())).await
         };
         let status = match Box::pin(start).await {
             Err(error) if is_new => {
@@ -435,7 +434,8 @@ impl UpgradeArgs {
             None => store_nodes_program(client, &name.namespace()).await?,
         };
         self.terms.merge(&mut spec);
-        let status = Box::pin(order.carry_out_on(self.terms, before.spec.as_ref(), spec)).await?;
+        let consent = self.terms.consent(self.image.as_deref());
+        let status = Box::pin(order.change(consent, before.spec.as_ref(), spec)).await?;
         order.wait_for_nested().await?;
         let (old, new) = (&current.record.image, &status.image);
         print(if old == new {

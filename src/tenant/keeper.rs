@@ -129,6 +129,7 @@ async fn tend(
         sleep(PAUSE).await;
     }
     board.post(name.as_str(), None);
+    board.forget_host().await;
     board.balancer_ranges.borrow_mut().remove(name.as_str());
     (name, alarm)
 }

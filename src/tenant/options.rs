@@ -17,6 +17,7 @@ use kagero_resource::validate::tenant::{MEMORY_BYTES_MIN, NESTED_MAX, cpu_error,
 use serde_json::{Map, Value, json};
 
 use crate::add_ons;
+use crate::order::Consent;
 use crate::plan::roles_of;
 use crate::plan::{CONFIG, Plan};
 use crate::record::{Member, SECRET};
@@ -53,7 +54,7 @@ pub struct Options {
     #[arg(long, value_name = "IMAGE", value_parser = parse_image)]
     image: Option<String>,
     #[command(flatten)]
-    pub terms: Terms,
+    terms: Terms,
     /// Object store for the tenant's backups: s3://, az:// or gs://BUCKET/PATH. Needs --env-file
     #[arg(long, value_name = "URL", value_parser = parse_store)]
     snapshots: Option<String>,
@@ -84,24 +85,33 @@ struct CpuLimit(Option<String>);
 /// How a tenant takes another image.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct Terms {
-    /// How long members must run a new image without a crash to prove it; 0 for no trial. The Tenant keeps it [default: 3m]
+    /// How long members must run a new image without a crash to prove it; 0 for no trial. The command waits for that, beyond --timeout. The Tenant keeps it [default: 3m]
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     trial: Option<u32>,
-    /// Take an image whose tag names an earlier version than the tenant runs
-    #[arg(long)]
-    pub allow_downgrade: bool,
     /// Take an image although it has failed, and let other tenants do so once it is proven
     #[arg(long)]
-    pub retry: bool,
+    retry: bool,
 }
 
 impl Terms {
     pub fn merge(self, spec: &mut Spec) {
         spec.trial_seconds = self.trial.or(spec.trial_seconds);
     }
+
+    /// `image` is the value of `--image`.
+    pub fn consent(self, image: Option<&str>) -> Consent {
+        Consent {
+            to_downgrade: image.is_some(),
+            to_retry: self.retry,
+        }
+    }
 }
 
 impl Options {
+    pub fn consent(&self) -> Consent {
+        self.terms.consent(self.image.as_deref())
+    }
+
     /// Changes a spec, and the variables, files and manifests that it names. A new tenant may have no image yet.
     pub fn merge(
         &self,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use kagero_client::client::Client;
-use kagero_client::duration;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::{self, Deadline, TimedOut, Timeout, Unmet, Wait, not_yet};
 use kagero_io::entropy::Entropy;
@@ -14,7 +13,6 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::objects::{Objects, STATEFUL_SETS, TENANTS};
-use crate::options::Terms;
 use crate::pods::{Pods, Progress};
 use crate::record::{Name, Stored, found};
 use crate::resolve::version::are_same;
@@ -25,6 +23,8 @@ use crate::{TIMEOUT_SECONDS_DEFAULT, digest, is_deleted, is_ready, name_of};
 
 /// One object is cheap to read, and most steps take less than a second.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
+/// The same during a trial, which takes minutes.
+const TRIAL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the log of a slow member is read. When the change has failed, that pod is gone.
 const LOG_INTERVAL: Duration = Duration::from_millis(2_500);
 /// The leader ends each step within the timeout. This is for an election and for asking the tenant.
@@ -36,6 +36,23 @@ pub struct Order<'a> {
     pub name: &'a Name,
     /// For each step; `None` leaves it to the Tenant.
     pub timeout_seconds: Option<u32>,
+}
+
+/// What holds only for one change.
+#[derive(Clone, Copy, Default)]
+pub struct Consent {
+    /// The user has named the image, which may therefore be an earlier version.
+    pub to_downgrade: bool,
+    /// `--retry`.
+    pub to_retry: bool,
+}
+
+/// When an order is carried out.
+#[derive(Clone, Copy, PartialEq)]
+enum Goal {
+    Applied,
+    /// And no trial can take it back.
+    Proven,
 }
 
 /// Fails unless the host has the kind Tenant.
@@ -68,70 +85,74 @@ impl Order<'_> {
             .transpose()
     }
 
-    /// Replaces the spec `old`. If the new one fails, the old one is put back, so that the next command begins with that.
+    /// For a new secret or a restore, which no trial takes back. Otherwise like [`Self::change`].
     pub async fn carry_out(
         &self,
         old: Option<&Spec>,
         lasting: Spec,
     ) -> anyhow::Result<TenantStatus> {
-        self.carry_out_on(Terms::default(), old, lasting).await
+        self.place(Goal::Applied, Consent::default(), old, lasting)
+            .await
     }
 
-    /// The same, with a consent that holds only for this change.
-    pub async fn carry_out_on(
+    /// Replaces the spec `old`, and waits until the new one lasts. If it fails, the old one is put back, so that the next
+    /// command begins with that.
+    pub async fn change(
         &self,
-        terms: Terms,
+        consent: Consent,
+        old: Option<&Spec>,
+        lasting: Spec,
+    ) -> anyhow::Result<TenantStatus> {
+        self.place(Goal::Proven, consent, old, lasting).await
+    }
+
+    async fn place(
+        &self,
+        goal: Goal,
+        consent: Consent,
         old: Option<&Spec>,
         lasting: Spec,
     ) -> anyhow::Result<TenantStatus> {
         let timeout_seconds = self.timeout_seconds.or(lasting.timeout_seconds);
-        let (order, spec) = (
+        let (order, mut spec) = (
             Self {
                 timeout_seconds,
                 ..*self
             },
             Spec {
                 timeout_seconds,
-                allow_downgrade: terms.allow_downgrade || lasting.allow_downgrade,
                 ..lasting.clone()
             },
         );
         let attempt = digest(&json!(Entropy::from_system().bytes::<16>()));
         // The leader checks the same, unless it is of an earlier release.
-        if let Some(stored) = Stored::read(&self.name.objects(self.client)).await? {
-            proof::check_consent(&stored, &spec)?;
+        if let Some(stored) = Stored::read(&self.name.objects(self.client)).await?
+            && let Err(refusal) = proof::check_consent(&stored, &spec)
+        {
+            ensure!(consent.to_downgrade, refusal);
+            spec.allow_downgrade = true;
         }
-        if terms.retry {
+        if consent.to_retry {
             Failed::forget(self.client, &spec.image).await?;
         }
-        // Another tenant's trial may come first.
-        let patience = match self.timeout_seconds {
-            Some(_) => order.timeout(),
-            None => order.timeout() + proof::length(&spec),
-        };
-        let generation = self.write(old, &spec, &attempt).await?;
-        let outcome = order
-            .wait(generation, &attempt, &spec.image, patience)
-            .await?;
+        let written = self.write(old, &spec, &attempt).await?;
+        let outcome = order.wait(goal, &written, &attempt).await?;
         if let (Err(cause), Some(old)) = (&outcome, old) {
-            let restored = self.write(Some(&spec), old, &attempt).await;
+            let restored = self.write(Some(&written.spec), old, &attempt).await;
             restored.with_context(|| format!("{cause:#}; its Tenant still has the new spec"))?;
         } else if spec != lasting {
-            self.write(Some(&spec), &lasting, &attempt).await?;
-        }
-        if let Some(status) = outcome.as_ref().ok().filter(|it| !it.on_trial.is_empty()) {
-            print_stderr(format_args!(
-                "not proven yet: {}. To wait for that: kubectl wait --for condition=Ready tenant/{} --timeout {}",
-                status.message,
-                self.name,
-                duration::format(proof::length(&spec) + order.timeout())
-            ));
+            self.write(Some(&written.spec), &lasting, &attempt).await?;
         }
         outcome
     }
 
-    /// Returns the new generation.
-    async fn write(&self, old: Option<&Spec>, spec: &Spec, attempt: &str) -> anyhow::Result<i64> {
+    /// Returns what is stored: a host of an earlier release drops the fields that it does not know.
+    async fn write(
+        &self,
+        old: Option<&Spec>,
+        spec: &Spec,
+        attempt: &str,
+    ) -> anyhow::Result<TenantObject> {
         let (cluster, name) = (Objects::of_cluster(self.client), self.name);
         for _ in 0..WRITES_MAX {
             let stored = self.read().await?;
@@ -153,35 +174,39 @@ impl Order<'_> {
             };
             match written {
                 Err(status) if status.code == 409 => {}
-                written => {
-                    return Ok(written?["metadata"]["generation"]
-                        .as_i64()
-                        .unwrap_or_default());
-                }
+                written => return Ok(serde_json::from_value(written?)?),
             }
         }
         bail!("the Tenant {name} keeps changing: repeat the command")
     }
 
-    /// `patience` is for its turn. The outer error means that the outcome is not known.
+    /// The outer error means that the outcome is not known. The timeout is for each step, and a trial's length is added to it.
     async fn wait(
         &self,
-        generation: i64,
+        goal: Goal,
+        written: &TenantObject,
         attempt: &str,
-        image: &str,
-        patience: Duration,
     ) -> anyhow::Result<anyhow::Result<TenantStatus>> {
+        let (image, trial) = (&written.spec.image, proof::length(&written.spec));
         let mut follower = Follower {
             order: self,
-            generation,
+            generation: written.metadata.generation.unwrap_or_default(),
             attempt,
             last_words: String::new(),
             read_log_at: Instant::now(),
         };
         let mut status = TenantStatus::default();
         loop {
+            let (step, mut interval) = (2 * self.timeout() + GRACE, STATUS_INTERVAL);
             let deadline = match status.phase {
-                Some(Phase::Applied) => return Ok(Ok(status)),
+                Some(Phase::Applied) if goal == Goal::Applied || status.on_trial.is_empty() => {
+                    return Ok(Ok(status));
+                }
+                Some(Phase::Applied) => {
+                    interval = TRIAL_INTERVAL;
+                    // A member whose machine reboots begins its time anew.
+                    Deadline::after(2 * trial + step)
+                }
                 Some(Phase::Failed) => {
                     return Ok(Err(anyhow!("{}{}", status.message, follower.last_words)));
                 }
@@ -189,11 +214,16 @@ impl Order<'_> {
                     if let Some(refusal) = self.refusal(image, &status).await {
                         return Ok(Err(anyhow!("nothing was changed: {refusal}")));
                     }
-                    Timeout::<0>::of(patience).deadline()
+                    if are_same(image, &status.image) {
+                        self.deadline()
+                    } else {
+                        // Another tenant's trial may come first.
+                        Timeout::<0>::of(self.timeout() + trial).deadline()
+                    }
                 }
-                _ => Deadline::after(2 * self.timeout() + GRACE),
+                _ => Deadline::after(step),
             };
-            let wait = Wait::new(deadline).every(STATUS_INTERVAL);
+            let wait = Wait::new(deadline).every(interval);
             let next = match wait.until(async || follower.next(&status).await).await {
                 Ok(next) => next,
                 Err(error) if !error.is::<TimedOut>() => return Err(error),
@@ -271,8 +301,12 @@ impl Follower<'_> {
     /// Returns the status once it tells something else than `known`.
     async fn next(&mut self, known: &TenantStatus) -> Result<TenantStatus, Unmet> {
         let status = self.status().await?;
-        if (status.phase, &status.step, &status.message)
-            != (known.phase, &known.step, &known.message)
+        if (
+            status.phase,
+            &status.step,
+            &status.message,
+            &status.on_trial,
+        ) != (known.phase, &known.step, &known.message, &known.on_trial)
         {
             self.read_log_at = Instant::now();
             return Ok(status);

@@ -337,10 +337,21 @@ impl Stored {
         let is_sound = |it: &Record| {
             it.size <= MEMBERS_MAX && are_sound(&it.members) && are_sound(&it.settled)
         };
-        is_sound(&self.record)
-            && self
-                .rollout()
-                .is_none_or(|it| is_sound(&it.wanted) && are_sound(&it.former))
+        self.records().all(is_sound) && self.rollout().is_none_or(|it| are_sound(&it.former))
+    }
+
+    /// What the tenant is, what it becomes, and what a trial may take it back to. It needs their plans and images.
+    pub fn records(&self) -> impl Iterator<Item = &Record> {
+        let next = self.rollout().and_then(|it| it.proof.as_ref());
+        let formers = self.proof().into_iter().chain(next);
+        let wanted = self.rollout().map(|it| &it.wanted);
+        let own = std::iter::once(&self.record).chain(wanted);
+        own.chain(formers.map(|it| &*it.former.record))
+    }
+
+    /// The trial of the record's image.
+    pub fn proof(&self) -> Option<&Proof> {
+        self.keeping.as_ref()?.proof.as_ref()
     }
 
     pub fn to_data(&self) -> Value {

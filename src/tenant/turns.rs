@@ -20,19 +20,21 @@ pub struct Need<'a> {
     pub restarts: bool,
 }
 
-/// Says why the tenant `name` must wait.
+/// Says why the tenant `name` must wait. The trial of a tenant that `stands_still` holds nobody back.
 pub fn check(
     name: &str,
     need: Need<'_>,
     all: &BTreeMap<String, TenantStatus>,
+    stands_still: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
     let others = || all.iter().filter(|(other, _)| *other != name);
     let is_changing = |it: &TenantStatus| it.phase == Some(Phase::Changing);
     if let Some(image) = need.unproven {
-        let tries = |it: &TenantStatus| {
-            are_same(&it.on_trial, image) || is_changing(it) && are_same(&it.next_image, image)
+        let tries = |(other, it): &(&String, &TenantStatus)| {
+            are_same(&it.on_trial, image) && (is_changing(it) || !stands_still(other))
+                || is_changing(it) && are_same(&it.next_image, image)
         };
-        if let Some((other, _)) = others().find(|it| tries(it.1)) {
+        if let Some((other, _)) = others().find(tries) {
             return Err(format!("{image} is on trial in the tenant {other}"));
         }
     }

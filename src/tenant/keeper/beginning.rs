@@ -15,7 +15,7 @@ use crate::plan::Plan;
 use crate::record::{ADOPTED, Record, SECRET, Stored, Tenant};
 use crate::resolve::version::{self, are_same};
 use crate::resolve::{Resolved, resolve};
-use crate::rollout::proof::{self, Proof};
+use crate::rollout::proof::{self, Former, Proof};
 use crate::rollout::{Rollout, Wish, check_replacement};
 use crate::turns::Need;
 use crate::turns::failed::Failed;
@@ -112,13 +112,17 @@ impl Tending<'_> {
         secret: ClusterSecret,
         inputs: &Plan,
     ) -> anyhow::Result<()> {
-        let host = Host::read(self.cluster.api).await?;
         let old_plan = match &seen.stored {
             Some(stored) => Some(Plan::read(&self.own, &stored.record.plan).await?),
             None => None,
         };
         let old_record = seen.stored.as_ref().map(|it| &it.record);
-        let resolved = resolve(&seen.spec, inputs, old_record.zip(old_plan.as_ref()), &host)?;
+        let resolved = resolve(
+            &seen.spec,
+            inputs,
+            old_record.zip(old_plan.as_ref()),
+            &seen.host,
+        )?;
         let mut stored = seen.stored.clone().unwrap_or_else(|| Stored {
             record: resolved.record.clone(),
             keeping: None,
@@ -160,7 +164,7 @@ impl Tending<'_> {
         if is_new && self.is_barred(seen, wish, &image).await? {
             return Ok(());
         }
-        let is_unproven = is_new && !self.is_proven(seen, &image, &host).await?;
+        let is_unproven = is_new && !self.is_proven(seen, &image).await?;
         let need = Need {
             unproven: is_unproven.then_some(&image),
             restarts: is_founded && !has_same_options,
@@ -169,6 +173,8 @@ impl Tending<'_> {
             return Ok(());
         }
 
+        self.renew_host(seen).await?;
+        let host = seen.host.clone();
         let mut current = Tenant {
             name: self.name.clone(),
             secret,
@@ -214,12 +220,14 @@ impl Tending<'_> {
             .unwrap_or_default();
         // A new tenant has nothing to go back to. Another name for an image on trial stays on trial.
         let former = match &keeping.proof {
-            Some(proof) if is_unproven || are_same(&image, &record.image) => Some(&proof.former),
-            _ => Some(&record.image).filter(|_| is_unproven && is_founded),
+            Some(proof) if is_unproven || are_same(&image, &record.image) => {
+                Some(proof.former.clone())
+            }
+            _ => (is_unproven && is_founded).then(|| Former::of(&current)),
         };
         let proof = former
             .filter(|_| image != record.image)
-            .map(|former| Proof::new(former.clone(), &record.members, &seen.pods, &host));
+            .map(|former| Proof::new(former, &record.members, &seen.pods, &host));
         if proof.is_some() && seen.status.on_trial.is_empty() {
             seen.status.on_trial = image;
         }
@@ -293,4 +301,25 @@ pub(crate) fn wanted_record(
         members: disks.into_iter().enumerate().map(member).collect(),
         ..wanted.record.clone()
     }
+}
+
+/// The tenant as it goes back from a trial: `settled` has the members to go back to. `plan` is that of `former`.
+pub(crate) fn way_back(
+    now: &Tenant,
+    former: Former,
+    plan: Plan,
+    host: &Host,
+    ports: &Ports,
+) -> Tenant {
+    let (resolved, has_same_options) = former.options(now, plan);
+    let mut tenant = Tenant {
+        plan: resolved.plan.clone(),
+        placement: resolved.placement.clone(),
+        ..now.clone()
+    };
+    tenant.record.settled.clone_from(&resolved.record.settled);
+    tenant.record = wanted_record(&tenant, resolved, has_same_options, host, ports);
+    let present = now.record.members.clone();
+    tenant.record.settled = std::mem::replace(&mut tenant.record.members, present);
+    tenant
 }

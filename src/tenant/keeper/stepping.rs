@@ -2,6 +2,7 @@
 
 mod proving;
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -28,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A rollout, with all that its steps need.
 struct Run {
     tenant: Tenant,
-    host: Host,
+    host: Rc<Host>,
     ports: Ports,
     rollout: Rollout,
     /// What was stored before it.
@@ -171,18 +172,18 @@ impl Tending<'_> {
 
     async fn load_run(&self, seen: &Seen) -> anyhow::Result<Run> {
         let stored = seen.stored.as_ref().context("it has no record")?;
-        let (tenant, host, ports) = self.load(stored).await?;
+        let (tenant, ports) = self.load(stored).await?;
         let mut keeping = stored.keeping.clone().unwrap_or_default();
         Ok(Run {
             tenant,
-            host,
+            host: seen.host.clone(),
             ports,
             rollout: keeping.rollout.take().context("it has no rollout")?,
             keeping,
         })
     }
 
-    pub(super) async fn load(&self, stored: &Stored) -> anyhow::Result<(Tenant, Host, Ports)> {
+    pub(super) async fn load(&self, stored: &Stored) -> anyhow::Result<(Tenant, Ports)> {
         let name = &self.name;
         let (ports, secret) = (self.ports().await?, name.secret(&self.own).await?);
         let tenant = Tenant {
@@ -192,8 +193,7 @@ impl Tending<'_> {
             placement: stored.keeping.clone().unwrap_or_default().placement,
             record: stored.record.clone(),
         };
-        let host = Host::read(self.cluster.api).await?;
-        Ok((tenant, host, ports.with_context(|| name.lost_services())?))
+        Ok((tenant, ports.with_context(|| name.lost_services())?))
     }
 
     /// Returns what it has done; `None` once the rollout has ended.
@@ -472,19 +472,22 @@ impl Tending<'_> {
             } else {
                 self.store(seen, &wanted, stored, &run.host, &run.ports)
                     .await?;
-                let used = [
-                    wanted.record.plan.as_str(),
-                    seen.spec.secret_name.as_deref().unwrap_or_default(),
-                ];
-                self.own
-                    .delete_unused(SECRETS, PLAN, &used)
-                    .await
-                    .map_err(anyhow::Error::from)?;
+                self.delete_plans(seen).await?;
                 self.clean_up(seen, &wanted).await?;
             }
         }
         Self::succeed(seen, &rollout.wish);
         Ok(())
+    }
+
+    /// Deletes the plans that the tenant has left for good. A spec that is put back after a trial may name any of them.
+    async fn delete_plans(&self, seen: &Seen) -> anyhow::Result<()> {
+        let Some(stored) = seen.stored.as_ref().filter(|it| it.proof().is_none()) else {
+            return Ok(());
+        };
+        let plans = stored.records().map(|it| it.plan.as_str());
+        let used: Vec<_> = plans.chain(seen.spec.secret_name.as_deref()).collect();
+        Ok(self.own.delete_unused(SECRETS, PLAN, &used).await?)
     }
 
     /// Ends a rollout that has failed.

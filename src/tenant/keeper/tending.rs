@@ -9,6 +9,7 @@ mod mending;
 #[cfg(test)]
 mod tests;
 
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -38,7 +39,7 @@ use crate::{Program, resolve, template};
 
 /// How often a tenant is asked how it is, and a change that could not begin is tried again.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(15);
-/// The same while it is not well.
+/// The same while it is not well, or on trial.
 const WORRIED_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) struct Tending<'a> {
@@ -58,6 +59,8 @@ pub(super) struct Tending<'a> {
     pub begun: Option<(Wish, Instant)>,
     /// When the tenant was last asked, and how many members were ready then.
     asked: Option<(Instant, usize)>,
+    /// The reading of the host that it has last used.
+    host: Weak<Host>,
 }
 
 /// What one pass has read, and its status so far.
@@ -66,6 +69,8 @@ pub(super) struct Seen {
     pub namespace: Value,
     pub stored: Option<Stored>,
     pub pods: Pods,
+    /// It may be as old as the last pass: see [`Tending::renew_host`].
+    pub host: Rc<Host>,
     pub status: TenantStatus,
     /// What is not as it should be, and why it is not mended.
     pub damage: Vec<String>,
@@ -96,6 +101,7 @@ impl<'a> Tending<'a> {
             waiting: None,
             begun: None,
             asked: None,
+            host: Weak::new(),
         }
     }
 
@@ -128,6 +134,7 @@ impl<'a> Tending<'a> {
             namespace: namespace.unwrap_or_default(),
             stored: None,
             pods: Pods(Vec::new()),
+            host: self.next_host().await?,
             status: tenant.status,
             damage: Vec::new(),
             object,
@@ -142,11 +149,25 @@ impl<'a> Tending<'a> {
         };
         let rest = rest.min(self.observe(&mut seen).await?);
         self.report(&mut seen).await?;
-        Ok(Some(if seen.damage.is_empty() {
+        let is_calm = seen.damage.is_empty() && seen.status.on_trial.is_empty();
+        Ok(Some(if is_calm {
             rest
         } else {
             rest.min(WORRIED_INTERVAL)
         }))
+    }
+
+    async fn next_host(&mut self) -> anyhow::Result<Rc<Host>> {
+        let host = self.board.host_after(self.cluster.api, &self.host).await?;
+        self.host = Rc::downgrade(&host);
+        Ok(host)
+    }
+
+    /// For what changes or judges members, which needs Nodes that are no older than the wish and the pods.
+    pub async fn renew_host(&mut self, seen: &mut Seen) -> anyhow::Result<()> {
+        self.board.forget_host().await;
+        seen.host = self.next_host().await?;
+        Ok(())
     }
 
     async fn reconcile(&mut self, seen: &mut Seen, mut wish: Wish) -> anyhow::Result<Duration> {
@@ -162,6 +183,10 @@ impl<'a> Tending<'a> {
         seen.pods = Pods::read(&self.own).await?;
         let is_old_wish = (seen.status.observed_generation, &seen.status.attempt)
             == (wish.generation, &wish.attempt);
+        let is_busy = |it: &Stored| it.rollout().is_some() || it.proof().is_some();
+        if !is_old_wish || seen.stored.as_ref().is_some_and(is_busy) {
+            self.renew_host(seen).await?;
+        }
         if is_old_wish && self.follow_earlier_release(seen, &wish).await? {
             return Ok(IDLE_INTERVAL);
         }
@@ -284,11 +309,7 @@ impl<'a> Tending<'a> {
         let ranges = resolve::balancer_ranges(&seen.spec);
         let mut others = self.board.balancer_ranges.borrow().clone();
         others.remove(self.name.as_str());
-        seen.status.warnings.clear();
-        if !ranges.is_empty() {
-            seen.status.warnings =
-                resolve::overlaps(&ranges, &others, &Host::read(self.cluster.api).await?);
-        }
+        seen.status.warnings = resolve::overlaps(&ranges, &others, &seen.host);
         self.board
             .balancer_ranges
             .borrow_mut()

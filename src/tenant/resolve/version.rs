@@ -42,8 +42,8 @@ pub fn check_downgrade(own: &str, wanted: &str, is_allowed: bool) -> anyhow::Res
     if let (Some(own), Some(wanted)) = (of(own), of(wanted)) {
         anyhow::ensure!(
             is_allowed || own <= wanted,
-            "nothing was changed: it runs {own}, and the earlier {wanted} may not read its state. If you mean to downgrade, add \
-             --allow-downgrade, or `allowDowngrade: true` to its spec"
+            "nothing was changed: it runs {own}, and the earlier {wanted} may not read its state. If you mean to downgrade, name \
+             the image with --image, or add `allowDowngrade: true` to its spec"
         );
     }
     Ok(())

@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::host::Host;
+use crate::plan::Plan;
 use crate::pods::Pods;
-use crate::record::{Member, Record, Stored};
+use crate::record::{Member, Placement, Record, Stored, Tenant};
+use crate::resolve::Resolved;
 use crate::resolve::version::{self, are_same};
 use crate::{is_ready, name_of, text};
 
@@ -24,12 +26,13 @@ pub fn length(spec: &Spec) -> Duration {
 
 /// Whether the tenant neither has the image, nor returns to it from a trial.
 pub fn is_new(record: &Record, proof: Option<&Proof>, image: &str) -> bool {
-    !are_same(&record.image, image) && proof.is_none_or(|it| !are_same(&it.former, image))
+    !are_same(&record.image, image)
+        && proof.is_none_or(|it| !are_same(&it.former.record.image, image))
 }
 
 /// Refuses an earlier release without consent. A change that has begun needs none, and neither does the way back from a trial.
 pub fn check_consent(stored: &Stored, spec: &Spec) -> anyhow::Result<()> {
-    let proof = stored.keeping.as_ref().and_then(|it| it.proof.as_ref());
+    let proof = stored.proof();
     let has_begun = stored
         .rollout()
         .is_some_and(|it| it.wanted.image == spec.image);
@@ -45,12 +48,55 @@ pub fn are_with(image: &str, members: &[Member]) -> bool {
     members.iter().all(has_it)
 }
 
+/// What ran before a trial.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Former {
+    /// Without `members`.
+    pub record: Box<Record>,
+    pub placement: Placement,
+}
+
+impl Former {
+    pub fn of(tenant: &Tenant) -> Self {
+        Self {
+            record: Box::new(Record {
+                members: Vec::new(),
+                ..tenant.record.clone()
+            }),
+            placement: tenant.placement.clone(),
+        }
+    }
+
+    /// The options with which the tenant goes back, and whether they are all as they were. New disks may have the newest
+    /// state, so they stay, with the options that have chosen their machines.
+    pub fn options(self, now: &Tenant, plan: Plan) -> (Resolved, bool) {
+        let (mut record, mut placement) = (*self.record, self.placement);
+        let disks: Vec<_> = now.record.members.iter().map(|it| it.disk).collect();
+        let has_same_disks = record.settled.iter().map(|it| &it.disk).eq(&disks);
+        if !has_same_disks {
+            (record.size, record.is_spread) = (now.record.size, now.record.is_spread);
+            record.node_selector.clone_from(&now.record.node_selector);
+            placement.tolerations.clone_from(&now.placement.tolerations);
+        }
+        // Only the spec allows privileged pods again.
+        if now.record.nested == 0 {
+            record.nested = 0;
+        }
+        let resolved = Resolved {
+            record,
+            plan,
+            placement,
+            disks,
+        };
+        (resolved, has_same_disks)
+    }
+}
+
 /// The trial of one tenant's image.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Proof {
-    /// The image to go back to.
-    pub former: String,
+    pub former: Former,
     /// When all members had the image.
     pub since: Option<Timestamp>,
     /// The processes of each node that has had a member. Each after the first excuses one restart.
@@ -58,7 +104,7 @@ pub struct Proof {
 }
 
 impl Proof {
-    pub fn new(former: String, members: &[Member], pods: &Pods, host: &Host) -> Self {
+    pub fn new(former: Former, members: &[Member], pods: &Pods, host: &Host) -> Self {
         let mut proof = Self {
             former,
             since: None,

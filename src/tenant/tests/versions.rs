@@ -8,9 +8,10 @@ use kagero_records::tenants::Phase;
 
 use super::changes::{pods_of, settled};
 use super::*;
+use crate::keeper::beginning::way_back;
 use crate::record::{Keeping, Placement};
 use crate::resolve::version;
-use crate::rollout::proof::{Proof, check_consent};
+use crate::rollout::proof::{Former, Proof, check_consent};
 use crate::rollout::{Failure, Rollout, Step, Wish};
 use crate::turns::failed::{ENTRIES_MAX, Failed};
 use crate::turns::{self, Need};
@@ -62,7 +63,7 @@ fn running(record: &Record, restarts: u32, reason: &str, start: i64) -> Pods {
 fn only_a_restart_that_its_machine_does_not_explain_is_a_crash() {
     let record = settled(&["--image=b"]).record;
     let (members, calm) = (&record.members, running(&record, 0, "", 0));
-    let proof = Proof::new("a".into(), members, &calm, &machines(["1"; 3]));
+    let proof = Proof::new(Former::default(), members, &calm, &machines(["1"; 3]));
     for (restarts, reason, process, expected) in [
         (0, "", "1", false),
         (1, "Error", "1", true),
@@ -88,7 +89,7 @@ fn a_trial_counts_only_the_time_in_which_most_members_run() {
     let record = settled(&[]).record;
     let is_due = |since: Option<i64>, start, processes| {
         let (pods, host) = (running(&record, 0, "", start), machines(processes));
-        let mut proof = Proof::new("a".into(), &record.members, &pods, &host);
+        let mut proof = Proof::new(Former::default(), &record.members, &pods, &host);
         proof.since = since.map(time);
         proof.is_due(
             Duration::from_secs(180),
@@ -130,6 +131,37 @@ fn members_go_back_one_at_a_time_unless_they_hang() {
 }
 
 #[test]
+fn a_failed_trial_takes_back_all_options_but_new_disks_and_their_places() {
+    let host = host(&THREE);
+    let before = settled(&["--image=a", "--members=1"]);
+    let back = |further: &[&str]| {
+        let change = [
+            "--image=b",
+            "--set=audit: writes",
+            "--memory=2Gi",
+            "--cpu=1",
+            "--requests=cpu=1",
+            "--address=192.0.2.9",
+            "--tolerate=a",
+            "--nested=1",
+        ];
+        let now = create(&host, Some(&before), &[&change, further].concat()).unwrap();
+        let former = Former::of(&before);
+        let mut back = way_back(&now, former, before.plan.clone(), &host, &ports());
+        assert_eq!(back.record.members, now.record.members);
+        back.record.members.clone_from(&back.record.settled);
+        (back.record, back.placement)
+    };
+    assert_eq!(back(&[]), (before.record.clone(), before.placement.clone()));
+
+    let grown = create(&host, Some(&before), &["--members=3", "--tolerate=a"]).unwrap();
+    let (record, placement) = back(&["--members=3"]);
+    assert_eq!((record.size, &record.plan), (3, &before.record.plan));
+    assert_eq!(record.members, grown.record.members);
+    assert_eq!(placement, grown.placement);
+}
+
+#[test]
 fn one_tenant_tries_an_image_under_any_of_its_names() {
     let status = |phase, next: &str, on_trial: &str| TenantStatus {
         phase: Some(phase),
@@ -141,7 +173,7 @@ fn one_tenant_tries_an_image_under_any_of_its_names() {
         let all = (0..)
             .zip(others)
             .map(|(index, it)| (format!("t{index}"), it.clone()));
-        turns::check("me", Need { unproven, restarts }, &all.collect()).is_ok()
+        turns::check("me", Need { unproven, restarts }, &all.collect(), |_| false).is_ok()
     };
     for holder in [
         status(Phase::Changing, PUSHED, ""),
@@ -208,8 +240,8 @@ fn only_a_tag_with_a_version_is_known_to_be_no_later_release() {
 #[test]
 fn a_downgrade_needs_consent_unless_it_ends_a_trial() {
     let check = |own: &str, wanted: &str, former: Option<&str>, allow_downgrade| {
-        let proof = former
-            .map(|it| Proof::new(format!("k:{it}"), &[], &Pods(Vec::new()), &Host::default()));
+        let former = former.map(|it| Former::of(&settled(&["--image", &format!("k:{it}")])));
+        let proof = former.map(|it| Proof::new(it, &[], &Pods(Vec::new()), &Host::default()));
         let stored = Stored {
             record: settled(&["--image", &format!("k:{own}")]).record,
             keeping: Some(Keeping {
@@ -240,6 +272,8 @@ fn a_downgrade_needs_consent_unless_it_ends_a_trial() {
     }
     check("1.0.0-ffffffffffff", "1.0.0-0123456789ab", None, false).unwrap();
     check("1.0.0", "latest", None, false).unwrap();
+    let consents = |words| parse::<Options>(words).unwrap().consent().to_downgrade;
+    assert!(consents(&["--image=k:0.1.0"]) && !consents(&["--retry"]));
 }
 
 #[test]

@@ -12,12 +12,13 @@ use tokio::time::Instant;
 use super::Run;
 use crate::TIMEOUT_SECONDS_DEFAULT;
 use crate::host::Host;
+use crate::keeper::beginning::way_back;
 use crate::keeper::tending::{Seen, Tending};
+use crate::plan::Plan;
 use crate::pods::Pods;
 use crate::record::{Keeping, Member, Record, Stored};
 use crate::rollout::proof::{self, Proof};
 use crate::rollout::{Failure, Rollout, Wish};
-use crate::template;
 use crate::turns::failed::Failed;
 
 /// A new leader proves nothing for so long, because the machines may not have told it of a crash yet.
@@ -29,7 +30,7 @@ fn now() -> Timestamp {
 
 impl Seen {
     fn proof(&self) -> Option<&Proof> {
-        self.stored.as_ref()?.keeping.as_ref()?.proof.as_ref()
+        self.stored.as_ref()?.proof()
     }
 
     /// Whether members may not serve for another reason than their image: a machine is down, or an object is damaged.
@@ -47,7 +48,7 @@ impl Seen {
             "{} is on trial until the members have run it for {}. If one crashes, the tenant goes back to {}",
             stored.record.image,
             duration::format(proof::length(&self.spec)),
-            proof.former
+            proof.former.record.image
         );
         self.status.on_trial = stored.record.image.clone();
         message
@@ -80,7 +81,6 @@ impl Tending<'_> {
         &self,
         seen: &Seen,
         image: &str,
-        host: &Host,
     ) -> anyhow::Result<bool> {
         let length = proof::length(&seen.spec);
         if length.is_zero() {
@@ -94,7 +94,7 @@ impl Tending<'_> {
             };
             let pods = Pods::read(&objects).await?;
             if proof::are_with(image, &record.members)
-                && proof::have_lasted(length, now(), &record.members, &pods, host)
+                && proof::have_lasted(length, now(), &record.members, &pods, &seen.host)
             {
                 return Ok(true);
             }
@@ -167,7 +167,7 @@ impl Tending<'_> {
         let Some((mut proof, mut stored)) = seen.proof().cloned().zip(seen.stored.clone()) else {
             return Ok(());
         };
-        let (host, record) = (Host::read(self.cluster.api).await?, stored.record.clone());
+        let (host, record) = (seen.host.clone(), stored.record.clone());
         let (image, members) = (&record.image, &record.members);
         if let Some(failed) = Failed::read(self.cluster.api, image).await? {
             let failure = Failure::new(failed.refusal(&self.name, image), false);
@@ -183,10 +183,15 @@ impl Tending<'_> {
         let mut is_proven = false;
         if !is_due {
             self.waiting = None;
+            if proof::have_lasted(Duration::ZERO, Timestamp::MAX, members, &seen.pods, &host) {
+                self.board.note_advance(self.name.as_str());
+            }
         } else if let Err(error) = self.check_serves(&record, &seen.pods, &host).await {
             let timeout = seen.spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS_DEFAULT);
             if seen.has_excuse(members, &host) {
                 self.waiting = None;
+            } else {
+                self.board.note_advance(self.name.as_str());
             }
             let (since, _) = *self.waiting.get_or_insert((Instant::now(), 0));
             if since.elapsed().as_secs() >= timeout.into() {
@@ -206,6 +211,7 @@ impl Tending<'_> {
             self.note(&mut stored, Keeping { proof, ..keeping }).await?;
             seen.stored = Some(stored);
             seen.tell_trial();
+            self.delete_plans(seen).await?;
         }
         Ok(())
     }
@@ -226,7 +232,7 @@ impl Tending<'_> {
         Ok(())
     }
 
-    /// Begins a rollout that goes back to the former image. The other options stay.
+    /// Begins a rollout that goes back to what ran before the trial.
     async fn take_back(
         &mut self,
         seen: &mut Seen,
@@ -235,12 +241,9 @@ impl Tending<'_> {
     ) -> anyhow::Result<()> {
         let stored = seen.stored.clone().context("it has no record")?;
         let keeping = stored.keeping.clone().unwrap_or_default();
-        let (mut tenant, host, ports) = self.load(&stored).await?;
-        tenant.record.image = proof.former;
-        let members = tenant.record.members.iter().enumerate();
-        tenant.record.settled = members
-            .map(|(index, it)| template::member(&tenant, &host, &ports, index, it.disk))
-            .collect();
+        let ((now, ports), host) = (self.load(&stored).await?, seen.host.clone());
+        let plan = Plan::read(&self.own, &proof.former.record.plan).await?;
+        let tenant = way_back(&now, proof.former, plan, &host, &ports);
         let wish = Wish {
             revision: keeping.applied.clone(),
             // A restored tenant has no status yet.
@@ -256,8 +259,9 @@ impl Tending<'_> {
         let rollout = Rollout::back(wish, &tenant, &present, failure);
         let keeping = Keeping {
             applied: String::new(),
+            placement: tenant.placement.clone(),
+            rollout: None,
             proof: None,
-            ..keeping
         };
         self.waiting = None;
         let run = Run {

@@ -10,9 +10,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{Seen, Tending, is_temporary};
-use crate::host::Host;
 use crate::kept::Shelf;
-use crate::objects::{CLAIMS, NAMESPACES, PODS, VOLUMES};
+use crate::objects::{CLAIMS, NAMESPACES, NODES, PODS, VOLUMES};
 use crate::plan::Plan;
 use crate::pods::Pods;
 use crate::record::Stored;
@@ -137,14 +136,12 @@ impl Tending<'_> {
         let Some(node) = folder_node(&volume) else {
             return Ok(None);
         };
-        Ok(
-            if Host::read(self.cluster.api).await?.node(node).is_none() {
-                Some(format!("its node {node} was deleted"))
-            } else {
-                annotation(&volume.metadata, FOLDER_MISSING)
-                    .map(|_| format!("its folder is missing on node {node}"))
-            },
-        )
+        Ok(if self.cluster.get(NODES, node).await?.is_none() {
+            Some(format!("its node {node} was deleted"))
+        } else {
+            annotation(&volume.metadata, FOLDER_MISSING)
+                .map(|_| format!("its folder is missing on node {node}"))
+        })
     }
 
     /// The rollout is that of `--replace`, but made from the record: a spec that waits or has failed plays no part.
@@ -166,7 +163,8 @@ impl Tending<'_> {
             stored.is_settled(),
             "a change has stopped halfway. Go on with {by_hand}"
         );
-        let (tenant, host, ports) = self.load(stored).await?;
+        self.renew_host(seen).await?;
+        let ((tenant, ports), host) = (self.load(stored).await?, seen.host.clone());
         let disk = record.members[index].disk + 1;
         let spec = self.adopted(Spec::default(), stored, &seen.namespace);
         let mut spec = spec.await?;

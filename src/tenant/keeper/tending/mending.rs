@@ -59,8 +59,10 @@ impl Tending<'_> {
 
     async fn try_mend(&mut self, seen: &mut Seen, stored: &Stored) -> anyhow::Result<()> {
         self.mend_secrets(seen, stored).await?;
-        let (tenant, host, ports) = self.load(stored).await?;
-        let flaws = self.apply(&tenant, stored, &host, Some(&ports)).await?;
+        let (tenant, ports) = self.load(stored).await?;
+        let flaws = self
+            .apply(&tenant, stored, &seen.host, Some(&ports))
+            .await?;
         seen.damage.extend(flaws.iter().map(Flaw::to_string));
         self.bind_disks(seen).await?;
         let has_nested = stored.record.nested > 0;
@@ -71,13 +73,10 @@ impl Tending<'_> {
 
     async fn mend_secrets(&mut self, seen: &mut Seen, stored: &Stored) -> anyhow::Result<()> {
         // Until the tenant has served, its user may find that the secret is the wrong one.
-        let names = [
-            stored.record.is_founded.then_some(SECRET),
-            Some(&stored.record.plan),
-            stored.rollout().map(|it| &*it.wanted.plan),
-            seen.spec.secret_name.as_deref(),
-        ];
-        let names: Vec<_> = names.into_iter().flatten().collect();
+        let secret = stored.record.is_founded.then_some(SECRET);
+        let plans = stored.records().map(|it| it.plan.as_str());
+        let names = secret.into_iter().chain(plans);
+        let names: Vec<_> = names.chain(seen.spec.secret_name.as_deref()).collect();
         self.memory.keep_secrets(&names);
         for name in names {
             let mut copy = None;

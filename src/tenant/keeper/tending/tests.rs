@@ -12,6 +12,8 @@ use kagero_trust::ClusterSecret;
 use serde_json::Map;
 
 use super::*;
+use crate::rollout::proof::{Former, Proof};
+use crate::turns;
 
 const TENANT: &str = "tenants.kagero.dev//shop";
 const POLICY: &str = "networkpolicies.networking.k8s.io/tenant-shop/tenant";
@@ -146,6 +148,38 @@ impl Site {
         }
     }
 
+    /// Puts the tenant on trial, with members that have run for years.
+    async fn begin_trial(&self, leader: &mut Tending<'_>) {
+        for number in 1..=3 {
+            let container = json!({"ready": true, "restartCount": 0, "state": {"running": {"startedAt": "2020-01-01T00:00:00Z"}}});
+            let placed = json!({"spec": {"nodeName": format!("n{number}")}, "status": {"containerStatuses": [container]}});
+            self.world()
+                .merge(&format!("pods/tenant-shop/member-{number}"), placed);
+        }
+        let mut stored = leader.memory.stored.clone().unwrap();
+        let mut former = Former::of(&leader.load(&stored).await.unwrap().0);
+        former.record.image = "kagero:0".to_owned();
+        let mut proof = Proof::new(
+            former,
+            &[],
+            &Pods(Vec::new()),
+            &crate::host::Host::default(),
+        );
+        proof.since = "2020-01-01T00:00:00Z".parse().ok();
+        let keeping = Keeping {
+            proof: Some(proof),
+            ..stored.keeping.clone().unwrap()
+        };
+        leader.note(&mut stored, keeping).await.unwrap();
+        self.board.fill(&self.api).await.unwrap();
+    }
+
+    fn set_ready(&self, node: &str, status: &str) {
+        let conditions = json!([{"type": "Ready", "status": status}]);
+        let patch = json!({"status": {"conditions": conditions}});
+        self.world().merge(&format!("nodes//{node}"), patch);
+    }
+
     fn edited_members(&self) -> usize {
         let is_edited =
             |key: &&String| self.get(key)["spec"]["template"]["spec"]["hostname"].is_string();
@@ -232,20 +266,7 @@ async fn a_deleted_claim_gets_its_volume_which_is_never_free_without_it() {
 async fn members_that_do_not_serve_fail_an_image_unless_a_machine_is_down_or_an_object_damaged() {
     let site = Site::new();
     let mut leader = site.found().await;
-    for number in 1..=3 {
-        let container = json!({"ready": true, "restartCount": 0, "state": {"running": {"startedAt": "2020-01-01T00:00:00Z"}}});
-        let placed = json!({"spec": {"nodeName": format!("n{number}")}, "status": {"containerStatuses": [container]}});
-        site.world()
-            .merge(&format!("pods/tenant-shop/member-{number}"), placed);
-    }
-    let mut stored = leader.memory.stored.clone().unwrap();
-    let proof = json!({"former": "kagero:0", "since": "2020-01-01T00:00:00Z", "starts": {}});
-    let keeping = Keeping {
-        proof: serde_json::from_value(proof).unwrap(),
-        ..stored.keeping.clone().unwrap()
-    };
-    leader.note(&mut stored, keeping).await.unwrap();
-    site.board.fill(&site.api).await.unwrap();
+    site.begin_trial(&mut leader).await;
     tokio::time::pause();
     let mut is_barred = async || {
         for _ in 0..2 {
@@ -255,19 +276,58 @@ async fn members_that_do_not_serve_fail_an_image_unless_a_machine_is_down_or_an_
         site.get("configmaps/kube-system/kagero-failed-images")
             .is_object()
     };
-    let set_ready = |status: &str| {
-        let conditions = json!([{"type": "Ready", "status": status}]);
-        site.world()
-            .merge("nodes//n3", json!({"status": {"conditions": conditions}}));
-    };
-    set_ready("Unknown");
+    site.set_ready("n3", "Unknown");
     assert!(!is_barred().await);
-    set_ready("True");
+    site.set_ready("n3", "True");
     let leaving = json!({"metadata": {"finalizers": ["a.example/b"], "deletionTimestamp": "2020-01-01T00:00:00Z"}});
     site.world().merge(POLICY, leaving);
     assert!(!is_barred().await);
     site.world().remove(POLICY);
     assert!(is_barred().await);
+}
+
+#[tokio::test]
+async fn a_trial_that_can_reach_no_verdict_lets_another_tenant_try() {
+    let site = Site::new();
+    let mut leader = site.found().await;
+    let patient = json!({"spec": {"timeoutSeconds": 3_600}});
+    site.world().patch(TENANT, patient);
+    site.begin_trial(&mut leader).await;
+    tokio::time::pause();
+    let mut may_another = async |seconds| {
+        leader.try_pass().await.unwrap();
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        leader.try_pass().await.unwrap();
+        assert_eq!(site.status().on_trial, "kagero:1");
+        let need = turns::Need {
+            unproven: Some("kagero:1"),
+            restarts: true,
+        };
+        site.board.check_turn("blog", need).is_ok()
+    };
+    assert!(!may_another(100).await);
+    for node in ["n2", "n3"] {
+        site.set_ready(node, "Unknown");
+    }
+    assert!(!may_another(20).await, "they may be rebooting");
+    assert!(may_another(100).await);
+    // Its members do not answer, which the third machine excuses.
+    site.set_ready("n2", "True");
+    assert!(may_another(1).await);
+    site.set_ready("n3", "True");
+    assert!(!may_another(1).await);
+}
+
+#[tokio::test]
+async fn one_reading_of_the_nodes_serves_a_pass_of_each_tenant() {
+    let site = Site::new();
+    let (mut first, mut second) = (site.found().await, site.leader());
+    for _ in 0..2 {
+        let former = first.host.clone();
+        first.try_pass().await.unwrap();
+        second.try_pass().await.unwrap();
+        assert!(first.host.ptr_eq(&second.host) && !first.host.ptr_eq(&former));
+    }
 }
 
 #[tokio::test]
