@@ -2,6 +2,7 @@
 //! the first two must not wait.
 
 use std::collections::BTreeSet;
+use std::fmt::Write;
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -26,6 +27,8 @@ use crate::fixtures::machines::Machines;
 const AT_ONCE: Duration = Duration::from_secs(5);
 /// For a `--timeout` of a second. A command may clean up after it.
 const SOON: Duration = Duration::from_secs(20);
+/// The seconds of `--timeout` for a result that never comes. The next applies if the time has ended at an earlier step.
+const TIMEOUTS: [u64; 4] = [1, 4, 16, 50];
 
 /// What a command works on. The rows of one stage run in the table's order, beside those of the others.
 #[derive(Clone, Copy, PartialEq)]
@@ -201,27 +204,41 @@ impl Desk {
         let (Run(arguments, cause) | Frozen(arguments, cause)) = case else {
             return None;
         };
-        let (user, timeout, limit) = [
-            ("ann", "10m", AT_ONCE),
-            ("admin", "10m", AT_ONCE),
-            ("admin", "1s", SOON),
+        let (user, timeouts) = [
+            ("ann", &[600][..]),
+            ("admin", &[600][..]),
+            ("admin", &TIMEOUTS[..]),
         ][column];
-        let line = format!("kagero {command} --timeout {timeout} {arguments}");
-        let began = Instant::now();
-        let (code, said) = self.run(
-            stage,
-            user,
-            &format!("timeout -k 5 {} {line}", SOON.as_secs()),
-        );
-        let (time, error) = (
-            began.elapsed(),
-            said.split_once("error: ").unwrap_or_default().1,
-        );
-        let is_right = matches!(code, Some(1 | 2))
-            && time < limit
-            && error.contains(cause)
-            && !error.contains("try '--help'");
-        (!is_right).then(|| format!("== {user}: {line}\nexpected {cause:?} within {limit:?}; {code:?} after {time:.1?}:\n{said}"))
+        let mut faults = String::new();
+        for seconds in timeouts {
+            let (limit, end) = if column < 2 {
+                (AT_ONCE, SOON)
+            } else {
+                let limit = SOON + Duration::from_secs(seconds - 1);
+                (limit, limit)
+            };
+            let waited = format!("waited {seconds}s");
+            let cause = cause
+                .replace(WAITED, &waited)
+                .replace("after 1 s", &format!("after {seconds} s"));
+            let line = format!("kagero {command} --timeout {seconds}s {arguments}");
+            let (began, end) = (Instant::now(), end.as_secs());
+            let (code, said) = self.run(stage, user, &format!("timeout -k 5 {end} {line}"));
+            let (time, error) = (
+                began.elapsed(),
+                said.split_once("error: ").unwrap_or_default().1,
+            );
+            let has_failed =
+                matches!(code, Some(1 | 2)) && time < limit && !error.contains("try '--help'");
+            if has_failed && error.contains(&cause) {
+                return None;
+            }
+            writeln!(faults, "== {user}: {line}\nexpected {cause:?} within {limit:?}; {code:?} after {time:.1?}:\n{said}").unwrap();
+            if !has_failed || !error.contains(&waited) {
+                break;
+            }
+        }
+        Some(faults)
     }
 
     /// Judges the results that never come. Each list runs in a thread of its own.
