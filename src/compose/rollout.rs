@@ -1,6 +1,8 @@
 //! [`Rollout`]: waits for a project's objects, says what for, and gives up when one of them has failed.
 
+mod last_look;
 mod occasion;
+mod proof;
 mod room;
 mod signs;
 mod watch;
@@ -15,8 +17,10 @@ use kagero_client::wait::{self, Deadline, TimedOut, Unmet, Wait, not_yet};
 use serde_json::Value;
 use tokio::time::Instant;
 
+pub use self::last_look::last_look;
 use self::occasion::{Occasion, is_unproven};
-use self::watch::{Fault, Watch, seconds};
+pub use self::watch::seconds;
+use self::watch::{Fault, Watch};
 use crate::json::{is_workload, key, kind, service};
 use crate::namespace::Namespace;
 use crate::plan::Plan;
@@ -57,12 +61,10 @@ type Key<'a> = (&'a str, &'a str);
 pub struct Rollout<'a> {
     namespace: &'a Namespace,
     deadline: Deadline,
-    /// The namespace before the command.
-    before: Snapshot,
+    /// The namespace before the command. Without it, all pods are tried.
+    before: Option<Snapshot>,
     /// Whether the user has said how long to wait.
     has_given_limit: bool,
-    /// The services whose pods are tried as in an update, whatever ran before.
-    tried: BTreeSet<String>,
     /// The workloads whose failure does not end the wait for the others.
     excused: BTreeSet<Key<'a>>,
     /// Why those have failed at the last look, by service.
@@ -77,14 +79,13 @@ pub struct Rollout<'a> {
 }
 
 impl<'a> Rollout<'a> {
-    /// Has the patience of a first start with all services.
+    /// Tries all pods that have not proved good, and lets them start slowly.
     pub fn new(namespace: &'a Namespace, deadline: Deadline) -> Self {
         Self {
             namespace,
             deadline,
-            before: Snapshot::default(),
-            has_given_limit: false,
-            tried: BTreeSet::new(),
+            before: None,
+            has_given_limit: true,
             excused: BTreeSet::new(),
             still_failing: BTreeMap::new(),
             states: BTreeMap::new(),
@@ -94,21 +95,10 @@ impl<'a> Rollout<'a> {
         }
     }
 
-    /// Tries the pods of these services as in an update, but lets them start slowly.
-    #[must_use]
-    pub fn trying(self, tried: BTreeSet<String>) -> Self {
-        Self {
-            tried,
-            has_given_limit: true,
-            ..self
-        }
-    }
-
     /// For `start` and `restart`, which have their own time limit.
     pub fn renewing(namespace: &'a Namespace, before: Snapshot) -> Self {
         Self {
-            before,
-            has_given_limit: true,
+            before: Some(before),
             ..Self::new(namespace, namespace.deadline)
         }
     }
@@ -135,7 +125,7 @@ impl<'a> Rollout<'a> {
         };
         Self {
             excused: plan.workloads().filter(has_failed).map(key).collect(),
-            before,
+            before: Some(before),
             has_given_limit,
             ..Self::new(namespace, namespace.deadline.or_after(limit))
         }
@@ -273,10 +263,15 @@ impl<'a> Rollout<'a> {
             // What replaces no pod, such as a Job or an address, has the time of a first start. So has a message.
             let watch = self.watches.get(&key(object));
             let watch = watch.filter(|_| state == State::Ready);
-            let is_settled = watch.map_or(age >= FIRST_START_TIME, |it| !it.is_on_trial());
+            let occasion = watch.map(Watch::occasion);
+            let is_settled = !watch.is_some_and(Watch::is_on_trial)
+                && (occasion.is_some_and(Occasion::is_tried) || age >= FIRST_START_TIME);
             let line = match (kind(object), &state) {
                 ("Job", State::Ready) => format!("{}: running", service(object)),
                 ("CronJob", State::Complete) => format!("{}: scheduled", service(object)),
+                _ if is_settled && occasion == Some(Occasion::Start) => {
+                    format!("{}: ready so far, at its first start", service(object))
+                }
                 _ => format!("{}: {state}", service(object)),
             };
             let is_dull = kind(object) == "Service" && state == State::Ready;
@@ -305,11 +300,8 @@ impl<'a> Rollout<'a> {
                 continue;
             };
             let watch = self.watches.entry(key(object)).or_insert_with(|| {
-                let occasion = if self.tried.contains(service(live)) {
-                    Occasion::Update
-                } else {
-                    Occasion::of(&self.before, live)
-                };
+                let before = self.before.as_ref();
+                let occasion = before.map_or(Occasion::Recovery, |it| Occasion::of(it, live));
                 Watch::new(UpdateRules::of(live), occasion, self.has_given_limit)
             });
             watch.observe(snapshot, live, Instant::now());

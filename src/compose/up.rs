@@ -27,7 +27,8 @@ use crate::translate::Project;
 use crate::translate::tree::ROOT;
 use crate::versions::update::Update;
 use crate::{
-    Options, addresses, anonymous, certificates, helper, images, level, own_folders, transfer,
+    Options, addresses, anonymous, certificates, helper, images, level, own_folders, rollout,
+    transfer,
 };
 
 #[derive(Args, Debug, Default)]
@@ -210,8 +211,14 @@ async fn conclude(
         print_stderr(format_args!("warning: {warning}"));
     }
     outcome.finish()?;
+    let before = Snapshot::of_workloads(&plan.contents, Vec::new());
+    let now = Snapshot::of_workloads(&objects, pods);
+    let caveat = match rollout::last_look(&before, &now)?.join(", ") {
+        none if none.is_empty() => none,
+        names => format!(" so far (only just started: {names})"),
+    };
     print_stderr(format_args!(
-        "{} is up; see `kagero compose ps`",
+        "{} is up{caveat}; see `kagero compose ps`",
         namespace.project
     ));
     Ok(())

@@ -39,7 +39,7 @@ pub(crate) fn promise_verdict(pod: &mut Value) {
     }
 }
 
-/// Tells those of a workload's pods that wait for a verdict when they have passed.
+/// Tells a Compose service's pods when they have passed, also those that a leader of c41cf81e has created.
 pub(crate) fn give_verdicts<'a>(
     cache: &Cache,
     (writer, workload): (Writer, &ObjectMeta),
@@ -48,7 +48,11 @@ pub(crate) fn give_verdicts<'a>(
     outcome: &mut Outcome,
 ) {
     let mut given = 0;
-    for (key, pod) in pods.filter(|(_, pod)| Verdict::of(pod) == Some(Verdict::Pending)) {
+    let is_due = |pod: &Pod| {
+        let mut labels = pod.metadata.labels.iter();
+        labels.any(|it| it.contains_key(SERVICE_LABEL)) && Verdict::of(pod) != Some(Verdict::Passed)
+    };
+    for (key, pod) in pods.filter(|(_, pod)| is_due(pod)) {
         match time_left(cache, pod, trial::monitor(workload), now) {
             Some(Duration::ZERO) if given < VERDICTS_MAX => {
                 outcome.write(writer.patch::<Pod>(key, Verdict::passing_patch(pod)));
@@ -214,6 +218,9 @@ mod tests {
             world.merge(&format!("pods/default/{name}"), restart);
             assert_eq!(verdict_after(&mut world, 20, true), pending);
             assert_eq!(verdict_after(&mut world, 1, true), passed);
+            let of_old_leader = json!({"metadata": {"annotations": {VERDICT: null}}});
+            world.merge(&format!("pods/default/{name}"), of_old_leader);
+            assert_eq!(verdict_after(&mut world, 0, true), passed);
 
             let (mut world, _) = started(resource, &json!({"app": "web"}));
             assert_eq!(verdict_after(&mut world, 60, true), None);

@@ -1,11 +1,11 @@
 //! [`Occasion`]: what a command means for a service's pods. Every verb follows this rule.
 
-use kagero_resource::cache::trial::Verdict;
 use serde_json::Value;
 
+use super::proof;
 use crate::json::{condition, is_workload, key, kind, number, service, template};
 use crate::power::is_stopped;
-use crate::readiness::{Snapshot, typed};
+use crate::readiness::Snapshot;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Occasion {
@@ -47,7 +47,7 @@ impl Occasion {
         }
     }
 
-    /// Whether the pods must pass their trial.
+    /// Whether all pods must pass their trial, and an exit is a failure.
     pub fn is_tried(self) -> bool {
         !matches!(self, Self::Start | Self::Unchanged)
     }
@@ -61,8 +61,7 @@ pub fn is_unproven(snapshot: &Snapshot, workload: &Value) -> bool {
         "DaemonSet" => number(&status["numberReady"]) < number(&status["desiredNumberScheduled"]),
         _ => number(&status["readyReplicas"]) < number(&workload["spec"]["replicas"]),
     };
-    let is_pending = |pod| Verdict::of(&typed(pod)) == Some(Verdict::Pending);
-    lacks_pods || snapshot.new_pods(workload).any(is_pending)
+    lacks_pods || snapshot.new_pods(workload).any(proof::is_owed)
 }
 
 #[cfg(test)]
@@ -112,5 +111,15 @@ mod tests {
             assert_eq!(Occasion::of(&before, &live), expected, "{patches:?}");
         }
         assert_eq!(Occasion::of(&Snapshot::default(), &live), Occasion::Start);
+
+        for (restarts, expected) in [(0, Occasion::Unchanged), (1, Occasion::Recovery)] {
+            let without_verdict = json!({
+                "metadata": {"labels": labels},
+                "spec": {"containers": [{"name": "web"}]},
+                "status": {"containerStatuses": [{"name": "web", "restartCount": restarts}]},
+            });
+            let before = Snapshot::of_workloads(std::slice::from_ref(&live), vec![without_verdict]);
+            assert_eq!(Occasion::of(&before, &live), expected);
+        }
     }
 }

@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use kagero_client::duration;
-use kagero_resource::cache::trial::{self, Verdict};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use super::occasion::Occasion;
+use super::proof::{Proof, checking_time};
+use super::room;
 use super::signs::Signs;
-use super::{FIRST_START_TIME, room};
 use crate::json::{condition, containers, final_exit, is_complete, name, number};
-use crate::readiness::{Culprit, Snapshot, is_ready, typed};
+use crate::readiness::{Culprit, Snapshot, is_ready};
 use crate::translate::UpdateRules;
 
 /// How long a clear sign of failure must last. A site whose old pod had to stop is then back within half a minute.
@@ -24,8 +24,6 @@ const CALM_PATIENCE: Duration = Duration::from_secs(60);
 const SILENT_PATIENCE: Duration = Duration::from_secs(120);
 /// For one that goes on writing, as a migration does.
 const LONG_PATIENCE: Duration = Duration::from_secs(300);
-/// Time for a probe's result to reach the API.
-const REPORT_TIME: Duration = Duration::from_secs(2);
 /// Between two readings of a container's [`Signs`]. Most programs answer before the first.
 const SIGNS_INTERVAL: Duration = Duration::from_secs(4);
 /// Time for the end of an old pod to show.
@@ -76,14 +74,10 @@ struct Trial {
     ready_after: Option<i64>,
     phase: Phase,
     since: Instant,
-    /// Whether it has been ready for long enough.
-    has_passed: bool,
+    /// `None` while it is spared the trial.
+    proof: Option<Proof>,
     /// How often its probes had failed at the last look.
     failed_probes: i64,
-    /// When a probe of the ready pod last failed.
-    doubted_at: Option<Instant>,
-    /// How long its health check takes to find it unhealthy.
-    checking_time: Duration,
     signs: Signs,
     read_at: Option<Instant>,
     /// When its log or its listeners last changed.
@@ -152,15 +146,19 @@ impl Watch {
                 (trial.phase, trial.since, trial.stirred_at) = (phase, now, now);
                 (trial.signs, trial.read_at) = (Signs::default(), None);
             }
-            let had_passed = std::mem::take(&mut trial.has_passed);
+            let had_passed = trial.has_passed();
             if let Phase::Ready(exits) = trial.phase {
                 trial.ready_after = Some(exits);
-                trial.has_passed = self.has_passed(pod, now - trial.since);
-                if trial.has_passed && !had_passed {
-                    trial.read_at = None;
+                // One that has ended may be in a crash loop, whatever the occasion.
+                if self.occasion.is_tried() || exits > 0 {
+                    let (proof, seen) = (trial.proof.get_or_insert_default(), now - trial.since);
+                    proof.observe(pod, seen, seconds(self.rules.monitor_seconds));
+                    if failed_probes > trial.failed_probes {
+                        proof.doubt(pod, seen, now);
+                    }
                 }
-                if failed_probes > trial.failed_probes && now - trial.since > REPORT_TIME {
-                    trial.doubted_at.get_or_insert(now);
+                if trial.has_passed() && !had_passed {
+                    trial.read_at = None;
                 }
             }
             trial.failed_probes = failed_probes;
@@ -184,17 +182,8 @@ impl Watch {
         };
     }
 
-    /// `seen` is how long this command has seen the pod ready.
-    fn has_passed(&self, pod: &Value, seen: Duration) -> bool {
-        if !self.occasion.is_tried() {
-            return seen >= FIRST_START_TIME;
-        }
-        let pod = typed(pod);
-        match Verdict::of(&pod) {
-            Some(verdict) => verdict == Verdict::Passed,
-            // A leader of c41cf81e gives none.
-            None => seen >= trial::length(&pod, seconds(self.rules.monitor_seconds)),
-        }
+    pub fn occasion(&self) -> Occasion {
+        self.occasion
     }
 
     pub fn company(&self) -> Company {
@@ -203,13 +192,9 @@ impl Watch {
 
     /// Whether a new pod is ready, but not yet for long enough.
     pub fn is_on_trial(&self) -> bool {
-        let is_tried = self.occasion.is_tried();
         let is_young = |trial: &Trial| {
-            matches!(trial.phase, Phase::Ready(_))
-                && (!trial.has_passed
-                    || trial
-                        .doubted_at
-                        .is_some_and(|it| is_tried && self.age(it) < trial.checking_time))
+            let mut proof = trial.proof.iter().zip(self.now);
+            matches!(trial.phase, Phase::Ready(_)) && proof.any(|(it, now)| !it.holds(now))
         };
         self.pods.values().any(is_young)
     }
@@ -233,7 +218,7 @@ impl Watch {
                 Phase::Ready(_)
                     if self.occasion.is_tried()
                         && trial.read_at.is_none()
-                        && (trial.has_passed
+                        && (trial.has_passed()
                             || self.age(trial.since) >= seconds(self.rules.monitor_seconds)) =>
                 {
                     Culprit::all(pod).find(|it| it.port().is_some())
@@ -426,20 +411,21 @@ impl Watch {
 
 impl Trial {
     fn new(pod: &Value, excused: i64, now: Instant) -> Self {
-        let times = containers(pod).map(|it| checking_time(&it["readinessProbe"]));
         Self {
             excused,
             ready_after: None,
             phase: Phase::of(pod),
             since: now,
-            has_passed: false,
+            proof: None,
             failed_probes: 0,
-            doubted_at: None,
-            checking_time: times.max().unwrap_or_default(),
             signs: Signs::default(),
             read_at: None,
             stirred_at: now,
         }
+    }
+
+    fn has_passed(&self) -> bool {
+        self.proof.is_some_and(|it| it.has_passed)
     }
 }
 
@@ -450,17 +436,12 @@ fn renew<T: PartialEq>(known: &mut Option<T>, read: Option<T>) -> bool {
     has_changed
 }
 
-fn checking_time(probe: &Value) -> Duration {
-    let (period, count) = (&probe["periodSeconds"], &probe["failureThreshold"]);
-    seconds(number(period) * number(count)) + REPORT_TIME
-}
-
 /// How often the pod's services have ended, to be started again.
-fn exits(pod: &Value) -> i64 {
+pub fn exits(pod: &Value) -> i64 {
     Culprit::all(pod).map(exits_of).sum()
 }
 
-fn exits_of(culprit: Culprit<'_>) -> i64 {
+pub fn exits_of(culprit: Culprit<'_>) -> i64 {
     let state = &culprit.status["state"];
     // The code 0 may turn out to be its final one.
     let has_just_ended = state["waiting"]["reason"] == "CrashLoopBackOff"

@@ -16,7 +16,8 @@ use crate::json::{
     template, text,
 };
 use crate::namespace::{CLAIM, Namespace};
-use crate::rollout::Rollout;
+use crate::rollout::{self, Rollout};
+use crate::translate::UpdateRules;
 use crate::{dormant, logs, power, stages, translate};
 
 const PASSWORD_SECRET: &str = "nginx.ingress.kubernetes.io/auth-secret";
@@ -43,8 +44,6 @@ pub struct WayBack {
     skipped: Services,
     /// What runs in the place of those.
     to_stop: Vec<Value>,
-    /// The services that are in the cluster, and get new pods. Those are on trial, as in an update.
-    tried: Services,
     /// `applied`, as it must be until the present pods are replaced.
     meanwhile: Vec<Value>,
 }
@@ -101,13 +100,7 @@ impl WayBack {
                 && !now.one_offs.contains(service(it))
                 && !power::is_stopped(it)
         };
-        let gets_pods = |it: &&Value| {
-            objects::find(&now.live, it)
-                .is_some_and(|live| power::is_stopped(live) || !stages::is_same_revision(live, it))
-        };
-        let tried = objects::workloads(&applied).filter(gets_pods);
         Self {
-            tried: tried.map(|it| service(it).to_owned()).collect(),
             meanwhile: translate::bridged(&applied, &now.live),
             applied,
             leaving: now.live.iter().filter(leaves).cloned().collect(),
@@ -176,8 +169,12 @@ impl WayBack {
         let stopped = stopped.map(service).collect::<Vec<_>>();
         let awaited = awaited.iter().filter(|it| !stopped.contains(&service(it)));
         let (workloads, others): (Vec<_>, Vec<_>) = awaited.partition(|it| is_workload(it));
-        let deadline = namespace.deadline.or_after(limit);
-        let mut rollout = Rollout::new(namespace, deadline).trying(self.tried.clone());
+        let monitors = workloads
+            .iter()
+            .map(|it| UpdateRules::of(it).monitor_seconds);
+        let monitor = rollout::seconds(monitors.max().unwrap_or_default());
+        let deadline = namespace.deadline.or_after(limit + monitor);
+        let mut rollout = Rollout::new(namespace, deadline);
         rollout.await_all(&workloads).await?;
         let held_back = self
             .applied
@@ -379,7 +376,6 @@ mod tests {
         assert!(way.leaving.iter().map(name).eq(["added"]));
         assert_eq!(way.skipped, names(&["migrate", "seed"]));
         assert!(way.to_stop.is_empty());
-        assert_eq!(way.tried, names(&["idle", "web"]));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! When an update counts as failed.
 
+use kagero_resource::cache::trial;
 use serde_json::json;
 
 use super::*;
@@ -201,7 +202,14 @@ fn a_failing_health_check_ends_an_update_or_a_dependency() {
 
 #[test]
 fn only_the_verdict_ends_a_trial() {
-    for occasion in [Occasion::Update, Occasion::Restart, Occasion::Recovery] {
+    // The pod has ended before, so no occasion spares it.
+    for (occasion, is_steady) in [
+        (Occasion::Update, false),
+        (Occasion::Restart, false),
+        (Occasion::Recovery, true),
+        (Occasion::Start, false),
+        (Occasion::Unchanged, true),
+    ] {
         let mut stage = Stage::new(occasion, json!({"name": "web"}));
         for (second, verdict, is_on_trial) in [
             (0, trial::PENDING, true),
@@ -212,14 +220,11 @@ fn only_the_verdict_ends_a_trial() {
             assert_eq!(stage.at(second, &running(true, 1)), None);
             assert_eq!(stage.watch.is_on_trial(), is_on_trial, "{second}");
         }
-        let is_steady = stage.watch.company() == Company::Steady;
-        assert_eq!(is_steady, occasion == Occasion::Recovery);
+        assert_eq!(stage.watch.company() == Company::Steady, is_steady);
     }
     let mut first = Stage::new(Occasion::Start, json!({"name": "web"}));
     first.verdict = Some(trial::PENDING);
-    for second in [0, 2] {
-        assert_eq!(first.at(second, &running(true, 0)), None);
-    }
+    assert_eq!(first.at(0, &running(true, 0)), None);
     assert!(!first.watch.is_on_trial());
 }
 
@@ -239,8 +244,9 @@ fn a_closed_port_is_found_before_the_verdict_and_with_it() {
 #[test]
 fn without_a_verdict_a_trial_is_as_long_as_that_of_the_controllers() {
     for (occasion, restarts, expected) in [
-        (Occasion::Start, 0, 2),
-        (Occasion::Unchanged, 1, 2),
+        (Occasion::Start, 0, 0),
+        (Occasion::Start, 1, 20),
+        (Occasion::Unchanged, 1, 20),
         (Occasion::Update, 0, 5),
         (Occasion::Update, 1, 20),
     ] {
