@@ -12,7 +12,8 @@ use kagero_client::wait::{self, Deadline, Timeout, not_yet};
 use kagero_resource::kept_tenants::{KEPT_DAYS, Marker};
 use serde_json::Value;
 
-use crate::kept::{DELETED_MAX, Shelf, date, uid};
+use crate::kept::places::hold_found;
+use crate::kept::{Shelf, date, uid};
 use crate::objects::{NAMESPACES, Objects, TENANTS};
 use crate::record::{Name, Tenant};
 use crate::restore::{Return, choose};
@@ -91,10 +92,15 @@ impl DeleteArgs {
                 Some((id, _)) if self.forget => shelf.forget(&id).await?,
                 Some((id, marker)) if marker.deleted_at.is_some() && !marker.secrets.is_empty() => {
                     let until = date(marker.until());
+                    let which = match shelf.deleted().len() {
+                        1 => name.to_string(),
+                        _ => format!("{name} --id {id}"),
+                    };
                     print_stderr(
                         match Box::pin(Return::prepare(&shelf, id, marker, true)).await {
-                            Ok(_) => format!(
-                                "Until {until}, `kagero tenant restore {name}` brings it back. `kagero tenant forget {name}` erases its disks and its secret"
+                            Ok(plan) => format!(
+                                "Until {until}, `kagero tenant restore {which}` brings it back {}. `kagero tenant forget {which}` erases its disks and its secret",
+                                plan.source()
                             ),
                             Err(error) => format!(
                                 "warning: its secret is kept until {until}, but `restore` would fail: {error:#}"
@@ -118,13 +124,6 @@ impl DeleteArgs {
             Ok(shelf) => {
                 let marker = shelf.of_namespace(namespace).map(|it| it.1);
                 print_stderr(prospect(marker.filter(|_| !self.forget)));
-                let is_one_more = marker.is_some_and(|it| it.deleted_at.is_none());
-                if let Some((id, other)) = shelf.next_to_go().filter(|_| is_one_more) {
-                    print_stderr(format_args!(
-                        "warning: the host keeps {DELETED_MAX} deleted tenants of one name, so it forgets {id}, which was deleted {}",
-                        date(other.deleted())
-                    ));
-                }
             }
             Err(error) => print_stderr(format_args!(
                 "warning: cannot tell whether {name} could return: {error:#}"
@@ -218,6 +217,9 @@ pub async fn remove(client: &Client, name: &Name, deadline: Deadline) -> anyhow:
         left.extend(cluster.get(kind, &own_name).await?.map(|it| (kind, it)));
     }
     for (kind, object) in &left {
+        if *kind == NAMESPACES {
+            hold_found(client, name, object).await?;
+        }
         cluster.delete(*kind, object).await?;
         // The leader deletes the namespace, once it has the last copy.
         if has_finalizer(object) {

@@ -2,12 +2,13 @@
 
 pub mod images;
 pub mod keepsake;
+pub mod places;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use kagero_apply::Api;
 use kagero_resource::kept_tenants::{self, LABEL, Marker, NAMESPACE};
@@ -18,8 +19,8 @@ use crate::objects::{CONFIG_MAPS, NAMESPACES, Objects, SECRETS, VOLUMES};
 use crate::record::Name;
 use crate::{digest, name_of, text};
 
-/// How many deleted tenants of one name are kept.
-pub const DELETED_MAX: usize = 5;
+/// With so many deleted tenants of one name, no namesake is founded. Their markers share a ConfigMap.
+const DELETED_MAX: usize = 100;
 /// The annotation of a volume that is retained only for its tenant's return.
 const RETAINED: &str = "kagero.dev/retained-for-tenant";
 const POLICY: &str = "persistentVolumeReclaimPolicy";
@@ -105,10 +106,15 @@ impl<'a> Shelf<'a> {
         all.find(|it| !it.1.namespace_uid.is_empty() && it.1.namespace_uid == uid(namespace))
     }
 
-    /// The deleted tenant that makes room for one more. Not the oldest: a script may delete namesakes after a mistake.
-    pub fn next_to_go(&self) -> Option<(&String, &Marker)> {
-        let deleted = self.deleted();
-        (deleted.len() >= DELETED_MAX).then(|| deleted[1])
+    /// Fails if one more tenant of this name could not be kept after its deletion.
+    pub fn check_room(&self) -> anyhow::Result<()> {
+        let name = self.name;
+        ensure!(
+            self.markers.len() < DELETED_MAX,
+            "the host keeps {} deleted tenants {name}, and has no room for another. Choose another name, or erase them with `kagero tenant forget {name}`; --id names one of `kagero tenant list --deleted`",
+            self.markers.len()
+        );
+        Ok(())
     }
 
     pub fn cluster(&self) -> Objects<'a> {
@@ -145,10 +151,6 @@ impl<'a> Shelf<'a> {
         mut marker: Marker,
         now: Timestamp,
     ) -> anyhow::Result<()> {
-        if let Some(other) = self.next_to_go().map(|it| it.0.clone()) {
-            tracing::warn!(tenant = %self.name, id = other, "forgetting a deleted tenant: too many have its name");
-            self.forget(&other).await?;
-        }
         if !marker.images.is_empty() {
             let copy = self.read_keepsake(id).await?.unwrap_or_default();
             images::hold(self.objects.api, &copy.images).await?;

@@ -1,6 +1,6 @@
 //! `kagero tenant restore`. Each step may be repeated, and the record comes last: until then the leader waits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
@@ -16,12 +16,9 @@ use crate::address::{self, Door};
 use crate::create::{Target, check_members};
 use crate::kept::keepsake::{Keepsake, remove};
 use crate::kept::{Shelf, date, images, uid};
-use crate::objects::{
-    CLAIMS, CONFIG_MAPS, NAMESPACES, NODES, Objects, POLICIES, SECRETS, SERVICES, TENANTS, VOLUMES,
-};
+use crate::objects::{CLAIMS, CONFIG_MAPS, NAMESPACES, POLICIES, SECRETS, SERVICES, TENANTS};
 use crate::order::{Order, check_host};
-use crate::record::{RECORD, ROLE_LABEL, SECRET, Stored, Tenant};
-use crate::template::MEMBER;
+use crate::record::{RECORD, SECRET, Stored, Tenant};
 use crate::{is_deleted, items, name_of, text};
 
 const AWAIT_SECRET: &str = "awaitSecret";
@@ -144,8 +141,10 @@ pub fn choose(shelf: &Shelf<'_>, id: Option<&str>) -> anyhow::Result<(String, Ma
 pub struct Return {
     id: String,
     marker: Marker,
-    /// Its Secrets have their data, and it has only the claims whose volumes exist.
+    /// Its Secrets have their data, and it has only the claims whose disks exist.
     keepsake: Keepsake,
+    /// How many members have a disk with the state, and how many there are.
+    disks: (usize, usize),
     has_moved: bool,
 }
 
@@ -182,9 +181,17 @@ impl Return {
         let mut stored = Stored::of(&keepsake.record)?;
         name.check_store_is_free(&cluster, &stored.record).await?;
 
-        let mut claims = Vec::new();
+        let mut claims = Box::pin(shelf.claims_for(&keepsake.places)).await?;
+        let disks = (claims.len(), stored.record.members.len());
+        ensure!(
+            disks.0 > 0 || stored.record.snapshots.is_some(),
+            "{name} cannot return: its members' disks are gone or empty, and it had no --snapshots. Bring back their machines, and run `kagero tenant restore {name} --id {id}` when `kubectl get pv` lists such a disk. One that has outlived its volume appears within 5 minutes, as found-…"
+        );
         for claim in keepsake.claims {
-            if has_disk(&cluster, &claim).await? {
+            if claims.iter().any(|it| name_of(it) == name_of(&claim)) {
+                continue;
+            }
+            if shelf.has_volume(&claim).await? {
                 claims.push(claim);
             } else {
                 let claim = name_of(&claim);
@@ -201,12 +208,9 @@ impl Return {
             id,
             marker,
             keepsake,
+            disks,
             has_moved: !taken.is_empty(),
         };
-        ensure!(
-            plan.has_member_disk() || stored.record.snapshots.is_some(),
-            "{name} cannot return: its members' disks are gone, and it had no --snapshots. Bring back their machines. A folder that has outlived its volume appears in `kubectl get pv` within 5 minutes, as found-…"
-        );
         ensure!(
             may_move || taken.is_empty(),
             "nothing was changed, because {}. Delete that Service for a moment, or add --new-address",
@@ -215,16 +219,12 @@ impl Return {
         Ok(plan)
     }
 
-    fn has_member_disk(&self) -> bool {
-        let mut claims = self.keepsake.claims.iter();
-        claims.any(|it| it["metadata"]["labels"][ROLE_LABEL] == MEMBER)
-    }
-
-    fn source(&self) -> String {
-        match &self.marker.snapshots {
-            Some(url) if !self.has_member_disk() => {
+    pub fn source(&self) -> String {
+        match (self.disks, &self.marker.snapshots) {
+            ((0, _), Some(url)) => {
                 format!("from its last snapshot in {url}, without later writes and revocations")
             }
+            ((kept, all), _) if kept < all => format!("from {kept} of its {all} disks"),
             _ => "from its disks".to_owned(),
         }
     }
@@ -275,17 +275,22 @@ impl Return {
         let labels = json!({"metadata": {"labels": keepsake.namespace["metadata"]["labels"]}});
         cluster.ensure(NAMESPACES, keepsake.namespace).await?;
         let namespace = cluster.merge(NAMESPACES, &own.namespace, labels).await?;
-        let mut marker = Marker {
-            namespace_uid: uid(&namespace).to_owned(),
-            ..self.marker
-        };
         // The leader gives each claim the volume that the marker has.
-        for (claim, volume) in marker.volumes.clone() {
-            if keepsake.claims.iter().all(|it| name_of(it) != claim) {
-                shelf.release(&self.id, &volume).await?;
-                marker.volumes.remove(&claim);
+        let volume_of = |claim: &Value| {
+            let volume = claim["spec"]["volumeName"].as_str()?;
+            Some((name_of(claim).to_owned(), volume.to_owned()))
+        };
+        let volumes: BTreeMap<_, _> = keepsake.claims.iter().filter_map(volume_of).collect();
+        for (claim, volume) in &self.marker.volumes {
+            if volumes.get(claim) != Some(volume) {
+                shelf.release(&self.id, volume).await?;
             }
         }
+        let marker = Marker {
+            namespace_uid: uid(&namespace).to_owned(),
+            volumes,
+            ..self.marker
+        };
         shelf.put(&self.id, marker).await?;
 
         for image in &keepsake.images {
@@ -305,22 +310,6 @@ impl Return {
             }
         }
         Ok(())
-    }
-}
-
-/// Whether a claim's volume is still its own, and on a node of the host.
-async fn has_disk(cluster: &Objects<'_>, claim: &Value) -> anyhow::Result<bool> {
-    let volume = cluster.get(VOLUMES, text(&claim["spec"]["volumeName"]));
-    let Some(volume) = volume.await?.filter(|it| !is_deleted(it)) else {
-        return Ok(false);
-    };
-    if volume["spec"]["claimRef"]["name"] != name_of(claim) {
-        return Ok(false);
-    }
-    let volume = serde_json::from_value(volume)?;
-    match kagero_resource::cache::storage::folder_node(&volume) {
-        Some(node) => Ok(cluster.get(NODES, node).await?.is_some()),
-        None => Ok(true),
     }
 }
 

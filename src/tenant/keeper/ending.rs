@@ -10,6 +10,7 @@ use kagero_resource::{PatchType, Verb};
 use serde_json::{Value, json};
 
 use super::tending::{IDLE_INTERVAL, Seen, Tending};
+use crate::kept::places::hold_found;
 use crate::kept::{Shelf, date, new_id, uid};
 use crate::objects::{CONFIG_MAPS, NAMESPACES, SECRETS, TENANTS};
 use crate::record::{RECORD, SECRET};
@@ -64,7 +65,10 @@ impl Tending<'_> {
             let rest = review(&mut shelf, None, now).await?;
             match home {
                 // Its Tenant has gone without the finalizer.
-                Some(home) if is_kept => self.cluster.delete(NAMESPACES, home).await?,
+                Some(home) if is_kept => {
+                    hold_found(self.cluster.api, name, home).await?;
+                    self.cluster.delete(NAMESPACES, home).await?;
+                }
                 Some(home) => self.adopt(home).await?,
                 None => {}
             }
@@ -128,7 +132,10 @@ impl Tending<'_> {
         review(shelf, None, now).await?;
         match namespace {
             _ if !is_deleted(object) => Ok(self.cluster.delete(TENANTS, object).await?),
-            Some(namespace) => Ok(self.cluster.delete(NAMESPACES, namespace).await?),
+            Some(namespace) => {
+                hold_found(self.cluster.api, &self.name, namespace).await?;
+                Ok(self.cluster.delete(NAMESPACES, namespace).await?)
+            }
             None => self.set_finalizer(object, false).await,
         }
     }
@@ -192,6 +199,9 @@ impl Tending<'_> {
             && !wish.attempt.is_empty()
             && shelf.markers.values().all(|it| it.attempt != wish.attempt)
             && self.own.get(SECRETS, SECRET).await?.is_some();
+        if is_ordered {
+            shelf.check_room()?;
+        }
         Ok((!is_ordered).then(|| {
             format!(
                 "a tenant of this name was deleted, and is kept until {}. `kagero tenant restore {name}` brings it back, and `kagero tenant create {name}` founds an empty one",

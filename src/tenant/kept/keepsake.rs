@@ -10,6 +10,7 @@ use kagero_resource::kept_tenants::{LABEL, Marker, NAMESPACE};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::places::Place;
 use super::{Shelf, images, new_id, uid};
 use crate::network::{self, Ports};
 use crate::objects::{CLAIMS, CONFIG_MAPS, NAMESPACES, POLICIES, SECRETS, SERVICES};
@@ -31,6 +32,7 @@ pub struct Keepsake {
     /// A second policy may open the way to its object store.
     pub policies: Vec<Value>,
     pub claims: Vec<Value>,
+    pub places: Vec<Place>,
     /// The ConfigMaps of its pushed images.
     pub images: Vec<Value>,
     /// The Secrets, without their data.
@@ -56,6 +58,13 @@ fn bare(object: &Value, kind: &str) -> Value {
         }
     }
     bare
+}
+
+/// A claim's annotations tell how it was bound, which does not hold for its successor.
+pub(super) fn bare_claim(claim: &Value) -> Value {
+    let mut claim = bare(claim, "v1/PersistentVolumeClaim");
+    remove(claim.get_mut("metadata"), "annotations");
+    claim
 }
 
 /// Removes a member of an object, if both exist.
@@ -246,21 +255,22 @@ impl Shelf<'_> {
         else {
             return Ok(None);
         };
-        let (record, wanted) = (&stored.record, stored.rollout().map(|it| &it.wanted));
+        let record = &stored.record;
 
-        let mut names = BTreeSet::from([SECRET, record.plan.as_str()]);
-        names.extend(wanted.map(|it| it.plan.as_str()));
+        let mut names = BTreeSet::from([SECRET]);
+        names.extend(stored.records().map(|it| it.plan.as_str()));
         names.extend(tenant["spec"]["secretName"].as_str());
         let mut secrets = Vec::new();
         for name in names {
             secrets.extend(self.find_secret(namespace, name, accepted).await?);
         }
 
+        let former = self.keepsake_of(namespace).await?;
         let mut services = own.list(SERVICES).await?;
         let with_ports = network::services(self.name, None);
         services.retain(|it| with_ports.iter().any(|own| name_of(own) == name_of(it)));
         if Ports::of(self.name, &services).is_none() {
-            services = self.keepsake_of(namespace).await?.services;
+            services = former.services;
         }
         let volumes = self.of_namespace(namespace).map(|it| it.1.volumes.clone());
         let volumes = volumes.unwrap_or_default();
@@ -279,17 +289,20 @@ impl Shelf<'_> {
                 && present.iter().all(|it| name_of(it) != claim)
         };
         if volumes.keys().any(|it| is_missing(it, &claims)) {
-            let mut known = self.keepsake_of(namespace).await?.claims;
+            let mut known = former.claims;
             known
                 .retain(|it| is_missing(name_of(it), &claims) && volumes.contains_key(name_of(it)));
             claims.append(&mut known);
         }
+        let places = self.of_namespace(namespace).map(|_| &former.places[..]);
+        let places = Box::pin(self.follow_places(record, &claims, places)).await?;
         let policies = own.list(POLICIES).await?;
 
         let members = record.members.iter().chain(&record.settled);
         let images = members.map(|it| text(&it.pod["spec"]["containers"][0]["image"]));
         let images: BTreeSet<_> = images
-            .chain([record.image.as_str(), text(&tenant["spec"]["image"])])
+            .chain(stored.records().map(|it| it.image.as_str()))
+            .chain([text(&tenant["spec"]["image"])])
             .filter(|it| namespace_of(it) == Some(own.namespace.as_str()))
             .map(str::to_owned)
             .collect();
@@ -305,15 +318,12 @@ impl Shelf<'_> {
             record: bare(&config_map, "v1/ConfigMap"),
             services: all(&services, "v1/Service"),
             policies: all(&policies, "networking.k8s.io/v1/NetworkPolicy"),
-            claims: all(&claims, "v1/PersistentVolumeClaim"),
+            claims: claims.iter().map(bare_claim).collect(),
+            places,
             images: all(&pushed, "v1/ConfigMap"),
             secrets: all(&secrets, "v1/Secret"),
         };
         remove(copy.tenant.pointer_mut("/metadata/annotations"), ATTEMPT);
-        // They tell how the former claim was bound.
-        for claim in &mut copy.claims {
-            remove(claim.get_mut("metadata"), "annotations");
-        }
 
         let entry = |it: &Value, pointer| {
             let value = it.pointer(pointer).map(text).unwrap_or_default();

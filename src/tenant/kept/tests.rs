@@ -9,10 +9,15 @@ use kagero_apply::{InProcess, Member};
 use kagero_client::wait::Deadline;
 use kagero_io::entropy::Entropy;
 use kagero_protocol::push::config_map_of;
+use kagero_records::losses::LOST_WRITES;
+use kagero_resource::cache::storage::{
+    FOLDER_MISSING, FOUND_FOR, LOCAL_PATH, PROVISIONED_BY, USE_FOLDER,
+};
 use kagero_resource::world::World;
 use kagero_resource::{PlanInputs, PodSecurity, Reply, Request, Status, plan};
 use kagero_trust::ClusterSecret;
 
+use super::places::hold_found;
 use super::*;
 use crate::keeper::ending::review;
 use crate::network;
@@ -23,6 +28,7 @@ use crate::template::{self, MEMBER};
 
 const IMAGE: &str = "kagero.internal/tenant-shop/kagero:1-abc";
 const CLAIM: &str = "member-1-disk-1";
+const CLAIM_KEY: &str = "persistentvolumeclaims/tenant-shop/member-1-disk-1";
 const TENANT: &str = "tenants.kagero.dev//shop";
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 
@@ -63,6 +69,9 @@ impl Site {
     fn new() -> Self {
         let mut world = World::new();
         world.create("namespaces", json!({"metadata": {"name": "kube-system"}}));
+        for name in ["n1", "n2"] {
+            world.create("nodes", json!({"metadata": {"name": name}}));
+        }
         Self {
             api: InProcess(State(RefCell::new(world))),
             name: "shop".parse().unwrap(),
@@ -102,14 +111,16 @@ impl Site {
             let secret = template::secret(name, secret, json!({SECRET: mark}));
             own.create(SECRETS, secret).await.unwrap();
         }
+        let members = vec![crate::record::Member {
+            disk: 1,
+            pod: json!({"metadata": {"labels": {}}}),
+        }];
         let record = Record {
             plan: "plan-1".to_owned(),
             image: IMAGE.to_owned(),
             is_founded: true,
-            members: vec![crate::record::Member {
-                disk: 1,
-                pod: json!({"metadata": {"labels": {}}}),
-            }],
+            settled: members.clone(),
+            members,
             ..Record::default()
         };
         let keeping = None;
@@ -132,12 +143,57 @@ impl Site {
         let claim = own.create(CLAIMS, template::with_role(MEMBER, claim));
         let claim = claim.await.unwrap();
         let owner = json!({"namespace": own.namespace, "name": CLAIM, "uid": uid(&claim)});
-        let spec = json!({"accessModes": modes, "capacity": size, "hostPath": {"path": "/disk"}, "claimRef": owner, POLICY: "Delete"});
-        let volume = json!({"metadata": {"name": volume}, "spec": spec});
+        let spec = json!({"claimRef": owner, POLICY: "Delete"});
+        self.add_volume(volume, volume, "n1", json!({"spec": spec}));
         let mut world = self.api.0.0.borrow_mut();
-        world.create("persistentvolumes", volume);
         let key = format!("persistentvolumeclaims/tenant-shop/{CLAIM}");
         world.merge(&key, json!({"status": {"phase": "Bound"}}));
+    }
+
+    fn add_volume(&self, name: &str, folder: &str, node: &str, mut volume: Value) {
+        let term = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+        volume["metadata"]["name"] = json!(name);
+        volume["metadata"]["annotations"][PROVISIONED_BY] = json!(LOCAL_PATH);
+        let spec = &mut volume["spec"];
+        spec["accessModes"] = json!(["ReadWriteOnce"]);
+        spec["capacity"] = json!({"storage": "1Gi"});
+        spec["local"] = json!({"path": format!("/volumes/{folder}")});
+        spec["nodeAffinity"] =
+            json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [term]}]}});
+        let mut world = self.api.0.0.borrow_mut();
+        world.create("persistentvolumes", volume);
+    }
+
+    fn announce(&self, folder: &str, node: &str) {
+        let owner = json!({"namespace": "tenant-shop", "name": CLAIM, "uid": "found"});
+        let volume =
+            json!({"metadata": {"annotations": {FOUND_FOR: "u"}}, "spec": {"claimRef": owner}});
+        self.add_volume(&format!("found-{folder}-{node}"), folder, node, volume);
+    }
+
+    /// The claim and its volume go, and the member gets the empty volume `second`.
+    async fn lose_disk(&self) {
+        for key in [CLAIM_KEY, "persistentvolumes//first"] {
+            self.api.0.0.borrow_mut().remove(key);
+        }
+        self.keep().await;
+        self.give_disk("second").await;
+        self.keep().await;
+    }
+
+    /// The member has a ready pod.
+    async fn serve(&self) {
+        let volume = json!({"name": "data", "persistentVolumeClaim": {"claimName": CLAIM}});
+        let spec = json!({"containers": [{"name": "c", "image": "i"}], "volumes": [volume]});
+        let pod = json!({"metadata": {"name": "p", "namespace": "tenant-shop"}, "spec": spec});
+        let status = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+        self.api.0.0.borrow_mut().create("pods", pod);
+        self.api
+            .0
+            .0
+            .borrow_mut()
+            .merge("pods/tenant-shop/p", status);
+        self.keep().await;
     }
 
     async fn keep(&self) {
@@ -272,25 +328,25 @@ async fn after_thirty_days_nothing_is_left_and_nothing_is_awaited() {
 }
 
 #[tokio::test]
-async fn namesakes_do_not_take_the_way_back_of_the_first() {
+async fn each_namesake_stays_for_its_thirty_days() {
     let site = Site::new();
-    for number in 0..=DELETED_MAX {
+    for number in 0..7 {
         site.found(&format!("t{number}")).await;
         site.keep().await;
         if number == 1 {
             let refusal = site.restore(None, false).await.unwrap_err();
             assert!(refusal.contains("another tenant has the name"), "{refusal}");
         }
-        site.vanish(day(number as i32)).await;
+        site.vanish(day(number)).await;
     }
-    let policies = ["t0", "t1", "t2"].map(|it| site.policy(it));
-    assert_eq!(policies, ["Retain", "Delete", "Retain"]);
+    assert!((0..7).all(|it| site.policy(&format!("t{it}")) == "Retain"));
+    assert_eq!(site.shelf().await.deleted().len(), 7);
     let refusal = site.restore(None, false).await.unwrap_err();
     assert!(refusal.contains("--id"), "{refusal}");
-    let first = site.shelf().await.deleted()[0].0.clone();
-    site.restore(Some(&first), true).await.unwrap();
+    let second = site.shelf().await.deleted()[1].0.clone();
+    site.restore(Some(&second), true).await.unwrap();
     let secret = site.get("secrets/tenant-shop/secret");
-    assert_eq!(secret["data"][SECRET], "dDA=");
+    assert_eq!(secret["data"][SECRET], "dDE=");
 }
 
 #[tokio::test]
@@ -303,7 +359,7 @@ async fn a_replaced_disk_is_erased_and_a_lost_secret_keeps_its_copy() {
     site.keep().await;
     assert_eq!(site.policy("first"), "Retain", "it may get its claim back");
     site.give_disk("second").await;
-    site.keep().await;
+    site.serve().await;
     let policies = ["first", "second"].map(|it| site.policy(it));
     assert_eq!(policies, ["Delete", "Retain"]);
     remove("secrets/tenant-shop/secret");
@@ -424,4 +480,96 @@ async fn a_claim_that_only_names_a_volume_does_not_make_it_the_tenant_s() {
     site.keep().await;
     let policies = ["first", "second"].map(|it| site.policy(it));
     assert_eq!(policies, ["Retain", "Delete"]);
+}
+
+#[tokio::test]
+async fn a_name_with_too_many_deleted_tenants_takes_no_further_one() {
+    let site = Site::new();
+    let mut shelf = site.shelf().await;
+    for id in 0..DELETED_MAX {
+        shelf.check_room().unwrap();
+        shelf.markers.insert(id.to_string(), Marker::default());
+    }
+    let refusal = shelf.check_room().unwrap_err().to_string();
+    assert!(refusal.contains("`kagero tenant forget shop`"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_disk_counts_only_while_it_has_the_state() {
+    for (fate, returns) in [
+        ("replaced", false),
+        ("emptied", false),
+        ("missing", false),
+        ("replaced, and filled", true),
+        ("emptied, and filled", true),
+    ] {
+        let site = Site::new();
+        site.found("first").await;
+        site.keep().await;
+        let annotate = |key, annotations: Value| {
+            let patch = json!({"metadata": {"annotations": annotations}});
+            site.api.0.0.borrow_mut().merge(key, patch);
+        };
+        if fate.starts_with("replaced") {
+            site.lose_disk().await;
+        } else if fate.starts_with("emptied") {
+            let loss =
+                json!({"claimUid": uid(&site.get(CLAIM_KEY)), "node": "n1", "until": day(1)});
+            annotate(CLAIM_KEY, json!({LOST_WRITES: loss.to_string()}));
+        } else {
+            annotate("persistentvolumes//first", json!({FOLDER_MISSING: "true"}));
+        }
+        site.keep().await;
+        if returns {
+            site.serve().await;
+            site.api.0.0.borrow_mut().remove("pods/tenant-shop/p");
+        }
+        site.keep().await;
+        site.vanish(day(2)).await;
+        match site.restore(None, false).await {
+            Ok(()) => assert!(returns, "{fate}"),
+            Err(it) => assert!(!returns && it.contains("disks are gone"), "{fate}: {it}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_tenant_returns_from_its_own_found_folder() {
+    let site = Site::new();
+    site.found("first").await;
+    site.keep().await;
+    site.lose_disk().await;
+    site.vanish(day(1)).await;
+    site.announce("of-a-namesake", "n1");
+    site.announce("first", "gone");
+    let refusal = site.restore(None, false).await.unwrap_err();
+    assert!(refusal.contains("disks are gone"), "{refusal}");
+
+    site.announce("first", "n2");
+    site.restore(None, false).await.unwrap();
+    let claim = site.get(CLAIM_KEY);
+    assert_eq!(claim["metadata"]["annotations"][USE_FOLDER], "first");
+    assert!(claim["spec"]["volumeName"].is_null());
+    assert_eq!(site.policy("second"), "Delete");
+
+    // The node attaches it, and the tenant is deleted again before its member is ready.
+    site.keep().await;
+    let namespace = site.get("namespaces//tenant-shop");
+    let hold = || hold_found(&site.api, &site.name, &namespace);
+    let refusal = hold().await.unwrap_err().to_string();
+    assert!(refusal.contains("getting its found folder"), "{refusal}");
+    let owner = json!({"namespace": "tenant-shop", "name": CLAIM, "uid": uid(&claim)});
+    let volume = json!({"spec": {"claimRef": owner, POLICY: "Delete"}});
+    site.add_volume("third", "first", "n2", volume);
+    let bound = json!({"spec": {"volumeName": "third"}, "status": {"phase": "Bound"}});
+    site.api.0.0.borrow_mut().merge(CLAIM_KEY, bound);
+    hold().await.unwrap();
+    assert_eq!(site.policy("third"), "Retain");
+    site.vanish(day(2)).await;
+    site.restore(None, false).await.unwrap();
+    assert_eq!(site.get(CLAIM_KEY)["spec"]["volumeName"], "third");
+    site.keep().await;
+    site.vanish(day(3)).await;
+    site.review(day(33)).await;
+    assert_eq!(site.policy("third"), "Delete");
 }
