@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kagero_records::problems::{Object, Problem, Reason, Severity};
+use kagero_resource::ObjectKey;
 use kagero_resource::cache::Cached;
+use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::limits::without_middle;
 
 use crate::facts::Facts;
@@ -59,6 +62,8 @@ pub(crate) struct Finding {
     /// Whether it is listed only as the cause of other findings.
     pub is_background: bool,
     pub is_silenced: bool,
+    /// For a machine's orderly stop that is within its time: when that was due. Nothing that it causes is critical.
+    pub orderly_stop: Option<Timestamp>,
 }
 
 impl Finding {
@@ -77,6 +82,7 @@ impl Finding {
             because: None,
             is_background: false,
             is_silenced: false,
+            orderly_stop: None,
         }
     }
 
@@ -192,7 +198,33 @@ impl<'a> Findings<'a> {
     /// The id of the finding that says that this node is away.
     pub fn node_away(&self, node: &str) -> Option<String> {
         let id = self.find(&Object::new("Node", "", node), Reason::NodeDown)?;
-        (self.by_id[&id].reason != Reason::NodeFlapping).then_some(id)
+        let object = self.facts.cache.get::<Node>(&ObjectKey::new("", node));
+        object.is_none_or(|it| !is_ready(it)).then_some(id)
+    }
+
+    /// The findings about machines, with their ids.
+    pub fn of_nodes(&self) -> impl Iterator<Item = (&String, &Finding)> {
+        self.by_id.range("Node/".to_owned().."Node0".to_owned())
+    }
+
+    /// The id, the node and the time of each [`Finding::orderly_stop`].
+    pub fn orderly_stops(&self) -> impl Iterator<Item = (&String, &str, Timestamp)> {
+        let all = self.of_nodes();
+        all.filter_map(|(id, it)| Some((id, &*it.object.name, it.orderly_stop?)))
+    }
+
+    /// A machine that answers has no problem of its own, so its orderly stop ends with the last effect.
+    pub fn drop_idle_stops(&mut self) {
+        let causes = self.by_id.values().filter_map(|it| it.because.as_ref());
+        let causes: BTreeSet<_> = causes.collect();
+        let idle: Vec<_> = self
+            .orderly_stops()
+            .filter(|(id, node, _)| !causes.contains(id) && self.node_away(node).is_none())
+            .map(|it| it.0.clone())
+            .collect();
+        for id in idle {
+            self.by_id.remove(&id);
+        }
     }
 
     /// The ids of all findings about an object.

@@ -53,6 +53,7 @@ impl Judge {
         let mut findings = Findings::new(facts);
         self.outages.follow(facts);
         let (sites, volumes) = checks::run(&mut findings, &self.outages);
+        findings.drop_idle_stops();
         let (findings, unrefuted) = (findings.by_id, findings.unrefuted);
         self.follow(&findings, facts);
         let (silenced, heard): (BTreeMap<_, _>, BTreeMap<_, _>) = findings
@@ -60,11 +61,20 @@ impl Judge {
             .partition(|(_, finding)| finding.is_silenced);
         let mut effects: BTreeMap<&String, Vec<&String>> = BTreeMap::new();
         for id in heard.keys() {
-            let root = root_of(id, &heard);
+            let root = chain_of(id, &heard).last();
+            let root = root.expect("the chain begins with the finding");
             let of_root = effects.entry(root).or_default();
             of_root.extend(Some(*id).filter(|id| *id != root));
         }
-        let describe = |id: &String| findings[id].to_problem(self.open[id].since);
+        let describe = |id: &String| {
+            let mut problem = findings[id].to_problem(self.open[id].since);
+            if heard.contains_key(id)
+                && chain_of(id, &heard).any(|it| findings[it].orderly_stop.is_some())
+            {
+                problem.severity = Severity::Warning;
+            }
+            problem
+        };
         let is_due = |id: &String| self.open[id].is_due;
         let (mut problems, mut pending) = (Vec::new(), Vec::new());
         for (root, effects) in effects {
@@ -142,16 +152,18 @@ impl Judge {
     }
 }
 
-/// The first cause of a finding that is not silenced.
-fn root_of<'a>(id: &'a String, heard: &BTreeMap<&'a String, &'a Finding>) -> &'a String {
-    let cause = |id: &&'a String| {
+/// A finding that is not silenced, its cause, and so on.
+fn chain_of<'a>(
+    id: &'a String,
+    heard: &BTreeMap<&'a String, &'a Finding>,
+) -> impl Iterator<Item = &'a String> {
+    let cause = move |id: &&'a String| {
         heard[*id]
             .because
             .as_ref()
             .filter(|it| heard.contains_key(it))
     };
-    let chain = std::iter::successors(Some(id), cause).take(CHAIN_LENGTH_MAX);
-    chain.last().expect("the chain begins with the finding")
+    std::iter::successors(Some(id), cause).take(CHAIN_LENGTH_MAX)
 }
 
 fn order(problem: &Problem) -> (Reverse<Severity>, bool, Timestamp) {

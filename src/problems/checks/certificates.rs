@@ -14,8 +14,6 @@ use kagero_resource::cache::Partial;
 use kagero_resource::cache::ingress_hosts::wildcard_of;
 use kagero_resource::cache::storage::annotation;
 use serde::Deserialize;
-use x509_cert::Certificate;
-use x509_cert::der::DecodePem;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
@@ -42,16 +40,8 @@ impl Leaf {
         struct Stored {
             data: BTreeMap<String, ByteString>,
         }
-        const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-        const END: &str = "-----END CERTIFICATE-----";
         let stored: Stored = serde_json::from_slice(secret).ok()?;
-        let chain = String::from_utf8_lossy(&stored.data.get("tls.crt")?.0).into_owned();
-        // The proxy reads lines of any length, and with any ending.
-        let (body, _) = chain.split_once(BEGIN)?.1.split_once(END)?;
-        let body: Vec<char> = body.chars().filter(|it| !it.is_whitespace()).collect();
-        let lines: Vec<String> = body.chunks(64).map(String::from_iter).collect();
-        let certificate =
-            Certificate::from_pem(format!("{BEGIN}\n{}\n{END}\n", lines.join("\n"))).ok()?;
+        let certificate = kagero_trust::first_certificate(&stored.data.get("tls.crt")?.0)?;
         let content = certificate.tbs_certificate();
         let time = |time: x509_cert::time::Time| {
             Timestamp::from_second(time.to_unix_duration().as_secs() as i64).ok()

@@ -12,7 +12,7 @@ use kagero_resource::ObjectKey;
 use kagero_resource::cache::nodes::{
     STATE_UNSAVED, announced_termination_of, condition, is_ready, join_token,
 };
-use kagero_resource::cache::shutdown::shuts_down;
+use kagero_resource::cache::shutdown::{last_shutdown, shuts_down};
 
 use super::{disks, fleet, settings};
 use crate::evidence::recent_report;
@@ -24,6 +24,8 @@ use crate::words::{count, kubectl, span};
 pub(super) const EVICTED_PATIENCE: SignedDuration = minutes(60);
 /// As long as pods that cannot move wait for a machine that reboots.
 const REBOOT_PATIENCE: SignedDuration = minutes(15);
+/// A quick reboot may be over before the deadline of its notice.
+const SHUTDOWN_LEAD: SignedDuration = minutes(1);
 /// How long a machine that the cloud has started may take to answer.
 const BOOT_PATIENCE: SignedDuration = minutes(3);
 /// How long after the end of its notice the cloud may still list a machine as running.
@@ -82,9 +84,11 @@ pub(super) fn check(findings: &mut Findings<'_>, outages: &Outages) {
         for reason in MEASURED.into_iter().filter(|_| !is_measured) {
             findings.cannot_check(&object_of(&**node), reason);
         }
+        let orderly_stop = orderly_stop(facts, node);
         if is_ready(node) {
             let losses = outages.0.get(&key.name).map_or(0, Vec::len);
             found.extend((losses >= FLAPS_MIN).then(|| flapping(node, losses)));
+            found.extend(orderly_stop.map(|_| restarting(node)));
             found.extend(conditions(facts, node));
             found.extend(pods_on(facts, node, loads[&key.name]));
             found.extend(alarms(facts, node));
@@ -110,7 +114,8 @@ pub(super) fn check(findings: &mut Findings<'_>, outages: &Outages) {
         } else {
             found.push(away(node));
         }
-        for finding in found {
+        for mut finding in found {
+            finding.orderly_stop = orderly_stop.filter(|_| finding.reason == Reason::NodeEvicted);
             findings.add(Some(&node.metadata), finding);
         }
     }
@@ -142,6 +147,28 @@ fn evicted(node: &Node) -> Finding {
             if_gone(node)
         ))
         .since(away_since(node))
+}
+
+/// When a shutdown was due that is still within its time: from its notice, through the boot, until the pods are back.
+fn orderly_stop(facts: &Facts, node: &Node) -> Option<Timestamp> {
+    let time = last_shutdown(node)?;
+    let is_back = is_ready(node) && time.duration_since(facts.now) <= SHUTDOWN_LEAD;
+    (facts.now.duration_since(time) < REBOOT_PATIENCE && (shuts_down(node) || is_back))
+        .then_some(time)
+}
+
+/// A machine that answers, before or after its stop.
+fn restarting(node: &Node) -> Finding {
+    let (what, cause) = if shuts_down(node) {
+        ("shuts down", "it stops its pods first")
+    } else {
+        ("has restarted", "its pods start again")
+    };
+    about(node, Reason::NodeEvicted, what)
+        .cause(cause)
+        .remedy("wait until the machine and its pods are back")
+        .patience(REBOOT_PATIENCE)
+        .background()
 }
 
 fn away(node: &Node) -> Finding {

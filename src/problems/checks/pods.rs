@@ -24,6 +24,8 @@ const CRASH_MEMORY: SignedDuration = minutes(5);
 const SHORT_PATIENCE: SignedDuration = SignedDuration::from_secs(20);
 /// For a pod that may be pulling a large image, or starting slowly.
 pub(super) const START_PATIENCE: SignedDuration = minutes(5);
+/// The pods that leave a machine at its shutdown get their replacements within this time of it.
+const REPLACEMENT_TIME: SignedDuration = minutes(1);
 
 /// The pods of one controller.
 #[derive(Default)]
@@ -86,6 +88,8 @@ impl<'a> Census<'a> {
                 ))
             })
             .collect();
+        let stopping = findings.orderly_stops().map(|(id, node, _)| (node, id));
+        let stopping: BTreeMap<_, _> = stopping.collect();
         let mut tallies: BTreeMap<Owner<'a>, Tally<'a>> = BTreeMap::new();
         let mut previous = None;
         let mut current: Option<(Owner<'a>, Tally<'a>)> = None;
@@ -106,8 +110,11 @@ impl<'a> Census<'a> {
             if pod.phase() == "Failed" {
                 tally.failed = Some(key);
             }
-            if node_away.is_some() && !matches!(pod.phase(), "Failed" | "Succeeded") {
-                tally.node_away = node_away.cloned();
+            let leaves = || stopping.get(pod.node_name().filter(|_| !pod.is_active())?);
+            if let Some(id) = node_away.or_else(|| leaves().copied())
+                && !matches!(pod.phase(), "Failed" | "Succeeded")
+            {
+                tally.node_away = Some(id.clone());
             }
             if !pod.is_active() {
                 tally.ending = tally.ending.or(pod.has_claims().then_some(key));
@@ -372,16 +379,13 @@ impl Diagnosis<'_> {
             .claim()
             .or_else(|| devices::cause_for(self.findings, self.pod));
         let because = because.or_else(|| self.lost_room(finding.since?));
+        let because = because.or_else(|| self.orderly_stop());
         Some(finding.because(because))
     }
 
     /// A machine that went away just when the pod began to wait. Its pods are replaced within a minute.
     fn lost_room(&self, waits_since: Timestamp) -> Option<String> {
-        let mut all = self
-            .findings
-            .by_id
-            .range("Node/".to_owned().."Node0".to_owned());
-        all.find_map(|(id, node)| {
+        self.findings.of_nodes().find_map(|(id, node)| {
             let is_away = self.findings.node_away(&node.object.name).as_ref() == Some(id);
             // A notice comes up to ten minutes ahead.
             let is_near =
@@ -390,7 +394,18 @@ impl Diagnosis<'_> {
         })
     }
 
+    /// The orderly stop that has stopped this pod, or the pod that it replaces.
+    fn orderly_stop(&self) -> Option<String> {
+        let created = time_of(self.pod.metadata.creation_timestamp.as_ref())?;
+        self.findings.orderly_stops().find_map(|(id, node, time)| {
+            let age = time.duration_since(created);
+            let was_there = node_name(self.pod) == Some(node) && age.is_positive();
+            (was_there || age.abs() <= REPLACEMENT_TIME).then(|| id.clone())
+        })
+    }
+
     fn unready(&self) -> Finding {
+        let because = self.claim().or_else(|| self.orderly_stop());
         let reasons = [
             "Unhealthy",
             "FailedMount",
@@ -409,9 +424,9 @@ impl Diagnosis<'_> {
                 let finding = self
                     .about(Reason::PodsNotReady, "waits for its pods")
                     .cause(cause);
-                return finding.patience(START_PATIENCE).because(self.claim());
+                return finding.patience(START_PATIENCE).because(because);
             }
         };
-        finding.patience(minutes(1)).because(self.claim())
+        finding.patience(minutes(1)).because(because)
     }
 }

@@ -268,11 +268,14 @@ impl<'a> Check<'a> {
             .trouble(IngressEffect::NoPorts)
             .map(str::to_owned);
         let cause = trouble.or_else(|| nodes.find_map(of_node));
-        Outage::new(
+        let stop = self.findings.orderly_stops().next();
+        let because = stop.filter(|_| cause.is_none()).map(|it| it.0.clone());
+        let outage = Outage::new(
             "no machine serves it",
             cause.unwrap_or("no ready node listens for visitors".to_owned()),
             "free the ports 80 and 443, and check the nodes' setting `ingress`".to_owned(),
-        )
+        );
+        Outage { because, ..outage }
     }
 
     /// With `explain`, also why it has no ready endpoint.

@@ -1,10 +1,11 @@
 //! Machines, and what follows from their loss.
 
 use kagero_records::machines::{Machine, PoolSize, Power};
-use kagero_records::problems::{SILENCE, Severity};
+use kagero_records::problems::{Problem, SILENCE, Severity};
 use kagero_records::usage::Supply;
 use kagero_records::vitals::Vitals;
 use kagero_resource::cache::nodes::{TERMINATION_NOTICE, TerminationNotice};
+use kagero_resource::cache::shutdown::SHUTDOWN;
 use serde_json::{Value, json};
 
 use super::sites::shop;
@@ -111,6 +112,72 @@ fn an_eviction_is_a_problem_only_if_it_lasts_or_takes_something_down() {
     );
     lab.run_pods_on("n2");
     lab.expect_pending(0);
+}
+
+/// `n1` gives notice of a shutdown that is due now.
+fn shut_down(lab: &mut Lab) {
+    let notice = TerminationNotice {
+        incarnation: "1".into(),
+        since: lab.world.now,
+        deadline: lab.world.now,
+    };
+    lab.annotate("nodes//n1", TERMINATION_NOTICE, notice.encode().into());
+    lab.annotate("nodes//n1", SHUTDOWN, json!(notice.deadline));
+}
+
+#[track_caller]
+fn expect_only_a_warning(lab: &mut Lab, minutes: u64, summary: &str) {
+    let overview = lab.after(minutes);
+    let [problem] = &overview.problems[..] else {
+        panic!("{overview:#?}");
+    };
+    assert_eq!(problem.summary, summary);
+    assert!(problem.effects.iter().any(|it| it.reason == "SiteDown"));
+    let all = overview.problems.iter().chain(&overview.pending);
+    let mut all = all.flat_map(Problem::with_effects);
+    assert!(
+        all.all(|it| it.severity == Severity::Warning),
+        "{overview:#?}"
+    );
+}
+
+#[test]
+fn a_reboot_is_not_critical_until_its_time_is_over() {
+    let mut lab = shop();
+    lab.delete("nodes//n2");
+    shut_down(&mut lab);
+    lab.expect_well();
+    let pod = format!("pods/default/{}", lab.pod_names()[0]);
+    let unready = json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}});
+    lab.world.merge(&pod, unready);
+    lab.settle();
+    expect_only_a_warning(&mut lab, 2, "Machine n1 shuts down");
+    lose(&mut lab, "n1");
+    expect_only_a_warning(&mut lab, 6, "Machine n1 is stopped");
+    lab.annotate("nodes//n1", TERMINATION_NOTICE, Value::Null);
+    lab.set_conditions("n1", &[("Ready", "True")]);
+    lab.settle();
+    expect_only_a_warning(&mut lab, 6, "Machine n1 has restarted");
+    let problem = lab.expect(1, &["PodsNotReady", "SiteDown"]);
+    assert_eq!(problem.severity, Severity::Critical);
+}
+
+#[test]
+fn a_shutdown_excuses_the_pods_that_it_replaces_and_no_others() {
+    let mut lab = shop();
+    shut_down(&mut lab);
+    lab.delete(&format!("pods/default/{}", lab.pod_names()[0]));
+    lab.world.remove_terminating_pods();
+    let pod = format!("pods/default/{}", lab.pod_names()[0]);
+    lab.world.merge(&pod, json!({"spec": {"nodeName": "n2"}}));
+    lab.settle();
+    expect_only_a_warning(&mut lab, 6, "Machine n1 shuts down");
+    lab.run_pods_on("n2");
+    lab.expect_well();
+    assert!(lab.judge().open.is_empty(), "its end can be told");
+    lab.workload("deployments.apps", "later", Some(1));
+    let problem = lab.expect(2, &["PodsUnschedulable"]);
+    assert_eq!(problem.severity, Severity::Critical);
 }
 
 #[test]
