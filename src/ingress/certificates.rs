@@ -36,7 +36,13 @@ pub enum CertificateError {
     /// The key is not in PEM.
     #[error("the private key is not in PEM: {0}")]
     Key(rustls::pki_types::pem::Error),
-    /// The key cannot be used, or belongs to another certificate.
+    /// The key is not one that the TLS library signs with.
+    #[error(
+        "the private key is damaged, or of an unsupported kind. Kagero serves RSA with 2048, 3072 or 4096 bits, ECDSA \
+         with P-256 or P-384, and Ed25519. Issue the certificate with such a key (for cert-manager: `privateKey`)"
+    )]
+    UnsupportedKey,
+    /// The key belongs to another certificate.
     #[error("the private key does not fit the certificate: {0}")]
     KeyMismatch(rustls::Error),
     /// A self-signed certificate could not be generated.
@@ -58,7 +64,12 @@ pub fn parse_certificate(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, 
     let key = PrivateKeyDer::from_pem_slice(key).map_err(CertificateError::Key)?;
     certified_key(chain, key)
         .map(Arc::new)
-        .map_err(CertificateError::KeyMismatch)
+        .map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) | rustls::Error::InvalidCertificate(_) => {
+                CertificateError::KeyMismatch(error)
+            }
+            _ => CertificateError::UnsupportedKey,
+        })
 }
 
 /// Generates a self-signed certificate, which no client trusts. It is used for hosts without their own certificate.
@@ -176,6 +187,13 @@ mod tests {
             parse_certificate(&chain, b"x"),
             Err(CertificateError::Key(_))
         ));
+    }
+
+    #[test]
+    fn a_key_of_an_unsupported_kind_is_not_called_a_mismatch() {
+        let both = include_bytes!("../outbound/testdata/p521.pem");
+        let error = parse_certificate(both, both).unwrap_err();
+        assert!(matches!(error, CertificateError::UnsupportedKey), "{error}");
     }
 
     #[test]

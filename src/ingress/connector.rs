@@ -17,7 +17,7 @@ use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
 use hyper_util::rt::TokioIo;
-use kagero_outbound::unverified_tls_config;
+use kagero_outbound::{unverified_tls_config, with_tls_limit};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -94,8 +94,10 @@ impl Connector {
         match connecting.await {
             Ok(stream) => Ok(TokioIo::new(stream)),
             // The errors of TCP have a type of their own.
-            Err(error) if error.is::<io::Error>() => Err(SendError::Handshake(error.to_string())),
-            Err(error) => Err(SendError::connect(error)),
+            Err(error) => Err(match error.downcast::<io::Error>() {
+                Ok(error) => SendError::Handshake(with_tls_limit(*error).to_string()),
+                Err(error) => SendError::connect(error),
+            }),
         }
     }
 

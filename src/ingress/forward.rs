@@ -28,6 +28,7 @@ use crate::upstream::Upstream;
 use crate::visit::Visit;
 use external_auth::AuthHeaders;
 use headers::{remove_headers_in_any_spelling, rewrite_headers_for_backend};
+pub use routing::ACME_CHALLENGE_PREFIX;
 use routing::Destination;
 pub use variables::is_redirect_target;
 

@@ -62,7 +62,7 @@ pub use canary::CanaryRule;
 pub use certificates::{CertificateError, Certificates, parse_certificate, self_signed};
 pub use connector::is_remote_address;
 pub use cors::Cors;
-pub use forward::is_redirect_target;
+pub use forward::{ACME_CHALLENGE_PREFIX, is_redirect_target};
 pub use holding::{Pods, Prospect, WaitingRoom};
 #[doc(hidden)]
 pub use http1::comparison::compare_with_hyper;

@@ -248,3 +248,33 @@ async fn an_untrusted_certificate_is_told_from_an_expired_one() {
         assert_eq!(is_untrusted_certificate(&error), expected, "{error:?}");
     }
 }
+
+#[test]
+fn a_valid_certificate_that_is_refused_gets_the_limit_and_the_remedy() {
+    use rustls::client::danger::ServerCertVerifier;
+    use rustls::pki_types::pem::PemObject;
+    use rustls::pki_types::{CertificateDer, UnixTime};
+
+    // It has signed itself, and is valid from 2027 on. Its key protects nothing.
+    let p521 = CertificateDer::from_pem_slice(include_bytes!("testdata/p521.pem")).unwrap();
+    let authority = CertificateDer::from_pem_slice(include_bytes!("testdata/self-signed.pem"));
+    let verifier = TrustedOrSigned::new(vec![p521.clone()]).unwrap();
+    let in_2027 = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_810_000_000));
+    let refusal = |certificate| {
+        let name = "hook.example".try_into().unwrap();
+        verifier
+            .verify_server_cert(&certificate, &[], &name, &[], in_2027)
+            .unwrap_err()
+    };
+    let alert = rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure);
+    for (error, expected, is_untrusted) in [
+        (refusal(p521), "from such an authority", false),
+        (refusal(authority.unwrap()), "without isCA", true),
+        (alert, "with such a key", false),
+        (rustls::Error::General("other".to_owned()), "other", false),
+    ] {
+        let error = with_tls_limit(std::io::Error::other(error));
+        assert!(error.to_string().contains(expected), "{error}");
+        assert_eq!(is_untrusted_certificate(&error), is_untrusted);
+    }
+}

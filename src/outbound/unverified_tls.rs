@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::causes::with_tls_limit;
 use crate::public_key::{PublicKey, certified_key};
 
 /// A client certificate with its chain, and its private key.
@@ -30,6 +31,7 @@ where
     TlsConnector::from(Arc::new(tls))
         .connect(name, stream)
         .await
+        .map_err(with_tls_limit)
 }
 
 /// The TLS settings of a client that accepts any certificate. It presents `client_identity`, if there is one.

@@ -11,6 +11,7 @@ mod drivers;
 mod fleet;
 mod folders;
 mod guards;
+mod ingress_classes;
 mod jobs;
 mod machines;
 mod placing;

@@ -2,6 +2,7 @@
 
 pub mod backup_tasks;
 pub mod backups;
+pub mod cert_manager;
 pub mod claim_backups;
 pub mod claim_requests;
 pub mod devices;

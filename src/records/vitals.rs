@@ -150,6 +150,8 @@ pub enum IngressEffect {
     BadCertificate,
     /// The last order of its certificate has failed.
     OrderFailed,
+    /// Its next order waits, because the same names were certified too often.
+    OrderBraked,
     /// It is served without a guard that a new Ingress would get.
     Unguarded,
     /// A path or an annotation has no effect.

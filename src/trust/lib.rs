@@ -17,6 +17,8 @@ mod secret;
 mod subject;
 mod worker;
 
+use std::collections::BTreeSet;
+
 pub use authority::{Authorities, CertificateUsage, ChainAndKey, LeafSpec, Realm};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -34,6 +36,8 @@ pub use worker::{
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 use x509_cert::der::pem::{LineEnding, encode_string};
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 
 /// A host name that is in the certificate of every API server, regardless of the node's addresses. Kubeconfigs expect
 /// this name (`tls-server-name`).
@@ -63,6 +67,19 @@ pub fn first_certificate(text: &[u8]) -> Option<Certificate> {
     let (body, _) = rest.split_once("-----END CERTIFICATE-----")?;
     let body: String = body.split_whitespace().collect();
     Certificate::from_der(&STANDARD.decode(body).ok()?).ok()
+}
+
+/// The host names and wildcards that a certificate is for, in lower case.
+#[doc(hidden)]
+pub fn dns_names(certificate: &Certificate) -> BTreeSet<String> {
+    let Ok(Some((_, SubjectAltName(names)))) = certificate.tbs_certificate().get_extension() else {
+        return BTreeSet::new();
+    };
+    let names = names.into_iter().filter_map(|name| match name {
+        GeneralName::DnsName(name) => Some(name.as_str().to_ascii_lowercase()),
+        _ => None,
+    });
+    names.collect()
 }
 
 /// Converts a private key (PKCS #8) from DER to PEM.

@@ -26,7 +26,7 @@ use crate::table::{AddressRanges, Route, RouteMatch};
 use crate::visit::Visit;
 
 /// Where an ACME server looks for the answer to its challenge (RFC 8555, 8.3).
-const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
+pub const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 /// A response from the proxy itself, which ends a request early.

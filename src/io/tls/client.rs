@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 
 use async_trait::async_trait;
-use kagero_outbound::TrustedOrSigned;
+use kagero_outbound::{TrustedOrSigned, with_tls_limit};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -91,8 +91,8 @@ impl TlsClient {
     /// Runs the TLS handshake over an open connection.
     pub async fn handshake(&self, stream: BoxStream) -> io::Result<BoxStream> {
         let connector = TlsConnector::from(self.config.clone());
-        let connected = connector.connect(self.server_name.clone(), stream).await?;
-        Ok(Box::new(connected))
+        let connected = connector.connect(self.server_name.clone(), stream).await;
+        Ok(Box::new(connected.map_err(with_tls_limit)?))
     }
 }
 

@@ -1,11 +1,12 @@
 //! The certificates that Ingresses ask for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::{Ingress, IngressTLS};
+use kagero_records::cert_manager::CertManager;
 use kagero_records::problems::{Object, Reason, Site};
 use kagero_records::traffic::RENEW_AT_ANNOTATION;
 use kagero_records::vitals::IngressEffect;
@@ -14,8 +15,6 @@ use kagero_resource::cache::Partial;
 use kagero_resource::cache::ingress_hosts::wildcard_of;
 use kagero_resource::cache::storage::annotation;
 use serde::Deserialize;
-use x509_cert::ext::pkix::SubjectAltName;
-use x509_cert::ext::pkix::name::GeneralName;
 
 use super::sites::{Reports, title};
 use crate::facts::Facts;
@@ -26,12 +25,14 @@ use crate::words::{kubectl, span};
 const WARNING_TIME_MAX: SignedDuration = SignedDuration::from_hours(14 * 24);
 /// An order takes seconds, and times out after three minutes.
 const ORDER_PATIENCE: SignedDuration = minutes(5);
+/// Another program may be issuing a missing certificate.
+const ISSUER_PATIENCE: SignedDuration = minutes(2);
 
 /// The first certificate of a Secret.
 struct Leaf {
     begins: Timestamp,
     ends: Timestamp,
-    names: Vec<String>,
+    names: BTreeSet<String>,
 }
 
 impl Leaf {
@@ -46,33 +47,22 @@ impl Leaf {
         let time = |time: x509_cert::time::Time| {
             Timestamp::from_second(time.to_unix_duration().as_secs() as i64).ok()
         };
-        let names = content
-            .get_extension::<SubjectAltName>()
-            .ok()?
-            .into_iter()
-            .flat_map(|(_, names)| names.0);
-        let names = names.filter_map(|name| match name {
-            GeneralName::DnsName(name) => Some(name.as_str().to_ascii_lowercase()),
-            _ => None,
-        });
         Some(Self {
             begins: time(content.validity().not_before)?,
             ends: time(content.validity().not_after)?,
-            names: names.collect(),
+            names: kagero_trust::dns_names(&certificate),
         })
     }
 
     fn covers(&self, host: &str) -> bool {
-        let wildcard = wildcard_of(host);
-        self.names
-            .iter()
-            .any(|name| name == host || Some(name) == wildcard.as_ref())
+        self.names.contains(host) || wildcard_of(host).is_some_and(|it| self.names.contains(&it))
     }
 }
 
 /// The worst finding about the Ingress' certificates. Also writes their ends into the `rows` of its hosts.
 pub(super) fn check(
     facts: &Facts,
+    cert_manager: &CertManager,
     ingress: &Ingress,
     reports: &Reports<'_>,
     is_ours: bool,
@@ -99,17 +89,19 @@ pub(super) fn check(
         let object = object_of(ingress);
         let entry = Entry {
             facts,
+            cert_manager,
             reports,
             what: title(&object, hosts.first().map_or("", String::as_str)),
             object,
             hosts,
         };
-        let (ends, finding) = entry.check(tls, is_ours);
-        for row in rows
-            .iter_mut()
-            .filter(|row| entry.hosts.contains(&row.host))
-        {
-            (row.has_tls, row.certificate_ends) = (true, ends);
+        let (leaf, finding) = entry.check(tls, is_ours);
+        for row in &mut *rows {
+            let is_other_name =
+                !row.has_tls && leaf.as_ref().is_some_and(|leaf| leaf.covers(&row.host));
+            if is_other_name || entry.hosts.contains(&row.host) {
+                (row.has_tls, row.certificate_ends) = (true, leaf.as_ref().map(|leaf| leaf.ends));
+            }
         }
         finding
     });
@@ -119,6 +111,7 @@ pub(super) fn check(
 /// One item of `spec.tls`.
 struct Entry<'a> {
     facts: &'a Facts,
+    cert_manager: &'a CertManager,
     reports: &'a Reports<'a>,
     object: Object,
     hosts: Vec<String>,
@@ -130,7 +123,7 @@ impl Entry<'_> {
         Finding::new(self.object.clone(), reason, summary)
     }
 
-    fn check(&self, tls: &IngressTLS, is_ours: bool) -> (Option<Timestamp>, Option<Finding>) {
+    fn check(&self, tls: &IngressTLS, is_ours: bool) -> (Option<Leaf>, Option<Finding>) {
         let missing = self.about(
             Reason::CertificateMissing,
             format!("{} has no certificate", self.what),
@@ -148,6 +141,14 @@ impl Entry<'_> {
         let key = ObjectKey::new(&self.object.namespace, name);
         let Some(secret) = self.facts.cache.get::<Partial<Secret>>(&key) else {
             return (None, Some(self.without_secret(missing.critical(), &key)));
+        };
+        let is_theirs = self.cert_manager.keeps(&key, Some(&secret.metadata));
+        let remedy_of_owner = |finding: Finding| {
+            if is_theirs {
+                self.by_cert_manager(finding)
+            } else {
+                finding
+            }
         };
         let invalid = |cause: String| {
             self.about(
@@ -167,13 +168,14 @@ impl Entry<'_> {
         let (None, Some(leaf)) = (&unusable, Leaf::of(secret.json())) else {
             return (
                 None,
-                Some(invalid(
+                Some(remedy_of_owner(invalid(
                     unusable.unwrap_or(format!("Secret {key} has no readable tls.crt")),
-                )),
+                ))),
             );
         };
-        let renew_at: Option<Timestamp> =
-            annotation(&secret.metadata, RENEW_AT_ANNOTATION).and_then(|it| it.parse().ok());
+        let renew_at: Option<Timestamp> = annotation(&secret.metadata, RENEW_AT_ANNOTATION)
+            .filter(|_| !is_theirs)
+            .and_then(|it| it.parse().ok());
         let uncovered = self
             .hosts
             .iter()
@@ -186,17 +188,28 @@ impl Entry<'_> {
                     finding
                 }
             });
-        (
-            Some(leaf.ends),
-            self.expiring(&key, &leaf, renew_at)
-                .into_iter()
-                .chain(uncovered)
-                .max_by_key(|it| it.severity),
-        )
+        let found = self
+            .expiring(&key, &leaf, renew_at)
+            .into_iter()
+            .chain(uncovered);
+        let worst = found.max_by_key(|it| it.severity);
+        (Some(leaf), worst.map(remedy_of_owner))
+    }
+
+    fn by_cert_manager(&self, finding: Finding) -> Finding {
+        finding.remedy(format!(
+            "Kagero leaves this Secret to cert-manager: see `kubectl -n {} describe certificates`",
+            self.object.namespace
+        ))
     }
 
     /// For a certificate that Kagero orders. It is a problem when an order has failed, or none has come for long.
     fn while_ordered(&self, finding: Finding) -> Finding {
+        if let Some(why) = self.reports.trouble(IngressEffect::OrderBraked) {
+            return finding
+                .cause(why)
+                .remedy("find what deletes or overwrites its Secret. Ingresses with the same hosts can share one");
+        }
         let remedy = "check that the host's DNS name leads to the cluster, and that port 80 is open; Kagero keeps trying";
         match self.reports.trouble(IngressEffect::OrderFailed) {
             Some(why) => finding.cause(why).remedy(remedy),
@@ -205,12 +218,17 @@ impl Entry<'_> {
     }
 
     fn without_secret(&self, finding: Finding, key: &ObjectKey) -> Finding {
+        let absent = format!("there is no Secret {key}, so browsers warn their users");
+        if self.cert_manager.keeps(key, None) {
+            return self.by_cert_manager(finding.cause(absent).patience(ISSUER_PATIENCE));
+        }
         let is_ordered = self
             .facts
             .vitals()
             .any(|(_, vitals)| vitals.orders_certificates);
         if is_ordered && self.hosts.iter().any(|host| !host.starts_with('*')) {
-            let reason = match self.reports.trouble(IngressEffect::OrderFailed) {
+            let held = [IngressEffect::OrderFailed, IngressEffect::OrderBraked];
+            let reason = match held.into_iter().find_map(|it| self.reports.trouble(it)) {
                 Some(_) => finding.reason,
                 None => Reason::CertificatePending,
             };
@@ -220,10 +238,9 @@ impl Entry<'_> {
             );
         }
         finding
-            .cause(format!("there is no Secret {key}, so browsers warn their users"))
+            .cause(absent)
             .remedy("create it with `kubectl create secret tls`, or set `acme-email` to have it ordered (not for wildcards)")
-            // cert-manager may be ordering it.
-            .patience(minutes(2))
+            .patience(ISSUER_PATIENCE)
     }
 
     fn expiring(

@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, Service};
-use k8s_openapi::api::networking::v1::{Ingress, IngressClass, IngressServiceBackend};
+use k8s_openapi::api::networking::v1::{
+    Ingress, IngressClass, IngressServiceBackend, NetworkPolicy,
+};
+use kagero_records::cert_manager::CertManager;
 use kagero_records::problems::{Backend, Object, Reason, Site};
 use kagero_records::site_traffic::{Failure, Origin, SiteTraffic};
 use kagero_records::vitals::{IngressEffect, IngressTrouble};
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::Partial;
 use kagero_resource::cache::ingress_hosts::{is_acme_solver, rules_of};
 use kagero_resource::cache::ingresses::{
     is_served_by_kagero, serves_ingresses, serves_own_addresses,
@@ -17,6 +21,7 @@ use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::validate::ingress::NGINX_PREFIX;
 
 use super::certificates;
+use super::ingress_classes::Controllers;
 use super::services::{Endpoints, Outage, check_load_balancers};
 use crate::evidence::last_warning;
 use crate::facts::Facts;
@@ -76,6 +81,9 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Site> {
     let is_any_node_serving = facts.cache.list::<Node>().any(|(_, node)| {
         is_ready(node) && (serves_ingresses(&node.metadata) || serves_own_addresses(&node.metadata))
     });
+    let controllers = Controllers::of(&facts.cache);
+    let ingresses = facts.cache.list::<Ingress>().map(|(key, it)| (key, &**it));
+    let cert_manager = CertManager::of(&facts.view, ingresses);
     let mut sites = Vec::new();
     for (key, ingress) in facts.cache.list::<Ingress>() {
         let find_class = |name: &str| {
@@ -92,9 +100,15 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Site> {
             reports: &reports.remove(&key.to_string()).unwrap_or_default(),
             is_ours: is_served_by_kagero(ingress, find_class),
         };
-        let (mut rows, down) = check.hosts(is_any_node_serving);
-        let certificate =
-            certificates::check(facts, ingress, check.reports, check.is_ours, &mut rows);
+        let (mut rows, down) = check.hosts(is_any_node_serving, &controllers);
+        let certificate = certificates::check(
+            facts,
+            &cert_manager,
+            ingress,
+            check.reports,
+            check.is_ours,
+            &mut rows,
+        );
         let failing = check.failing(down.as_ref());
         let traffic = &check.reports.traffic;
         let has_answered = traffic.iter().any(|site| site.success_age_ms.is_some());
@@ -192,7 +206,11 @@ impl<'a> Check<'a> {
     }
 
     /// A row for each host, and the finding about the first that is down.
-    fn hosts(&self, is_any_node_serving: bool) -> (Vec<Site>, Option<Finding>) {
+    fn hosts(
+        &self,
+        is_any_node_serving: bool,
+        controllers: &Controllers<'_>,
+    ) -> (Vec<Site>, Option<Finding>) {
         let (mut rows, mut down) = (Vec::new(), None);
         for (host, routes) in self.routes() {
             let mut row = self.row(&host);
@@ -226,11 +244,12 @@ impl<'a> Check<'a> {
                 &what,
             )
         });
-        let is_unserved = self.is_ours && !is_any_node_serving && !rows.is_empty();
-        let unserved = is_unserved.then(|| {
-            self.down(self.unserved(), &what)
-                .patience(NEW_SITE_PATIENCE)
-        });
+        let unserved = match self.is_ours {
+            _ if rows.is_empty() => None,
+            true => (!is_any_node_serving).then(|| self.unserved()),
+            false => controllers.absence(self.ingress),
+        };
+        let unserved = unserved.map(|outage| self.down(outage, &what).patience(NEW_SITE_PATIENCE));
         (rows, closed.or(down).or(unserved))
     }
 
@@ -376,7 +395,16 @@ impl<'a> Check<'a> {
             .iter()
             .find_map(|host| Some((*host, failure_of(&self.traffic(host))?)));
         let (host, (failure, count_text)) = failing.filter(|_| down.is_none())?;
+        let mut policies = self
+            .facts()
+            .cache
+            .in_namespace::<Partial<NetworkPolicy>>(&self.object.namespace);
         let (gist, remedy) = match failure.origin {
+            Origin::Unreachable if policies.next().is_some() => (
+                "its pods take no connection",
+                "check that the namespace's NetworkPolicies admit the nodes' addresses in the pod network, such as 10.42.1.1, \
+                 with an `ipBlock`. Then compare the Service's targetPort with the port at which the program listens",
+            ),
             Origin::Application => ("the application sends errors", "read the log of its pods"),
             Origin::Unreachable => (
                 "its pods take no connection",

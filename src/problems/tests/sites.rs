@@ -182,6 +182,13 @@ fn what_the_proxy_and_its_visitors_see() {
         problem.summary,
         "shop.test answers 502: its pods take no connection"
     );
+    assert!(!problem.remedy.contains("NetworkPolic"));
+    lab.create(
+        "networkpolicies.networking.k8s.io",
+        "closed",
+        json!({"podSelector": {}}),
+    );
+    assert_has(&lab.expect(0, &["SiteFailing"]).remedy, "NetworkPolicies");
     let site = lab.after(0).sites.remove(0);
     assert_eq!(
         (site.requests, site.errors, site.latency_ms),
@@ -270,4 +277,60 @@ fn a_certificate_from_its_order_to_its_end() {
     );
     put_certificate(&mut lab, "shop.test", (4, 7));
     lab.expect_well();
+}
+
+#[test]
+fn a_missing_certificate_names_the_brake_or_cert_manager() {
+    let mut lab = shop();
+    lab.patch(INGRESS, json!({"spec": {"tls": [{"secretName": "tls"}]}}));
+    lab.set_vitals("n1", with_trouble(IngressEffect::OrderBraked));
+    let braked = lab.expect(0, &["CertificateMissing"]);
+    assert_eq!(braked.cause, "its words");
+    assert_has(&braked.remedy, "deletes or overwrites");
+
+    let schema = json!({"openAPIV3Schema": {"type": "object"}});
+    let spec = json!({
+        "group": "cert-manager.io", "scope": "Namespaced", "names": {"plural": "certificates", "kind": "Certificate"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+    });
+    let definition = json!({"metadata": {"name": "certificates.cert-manager.io"}, "spec": spec});
+    lab.world
+        .create("customresourcedefinitions.apiextensions.k8s.io", definition);
+    lab.annotate(INGRESS, "cert-manager.io/issuer", "private".into());
+    assert_has(
+        &lab.expect(2, &["CertificateMissing"]).remedy,
+        "to cert-manager",
+    );
+    put_certificate(&mut lab, "other.test", (1, 4));
+    assert_has(
+        &lab.expect(0, &["CertificateInvalid"]).remedy,
+        "to cert-manager",
+    );
+}
+
+#[test]
+fn a_class_without_its_controller_takes_its_sites_down() {
+    for (controller, bystander, own) in [
+        ("traefik.io/ingress-controller", "svclb-traefik", "traefik"),
+        ("k8s.io/ingress-nginx", "nginx", "ingress-nginx-controller"),
+    ] {
+        let mut lab = shop();
+        let class = json!({"metadata": {"name": "theirs"}, "spec": {"controller": controller}});
+        lab.world.create("ingressclasses.networking.k8s.io", class);
+        lab.patch(INGRESS, json!({"spec": {"ingressClassName": "theirs"}}));
+        lab.workload("deployments.apps", bystander, Some(1));
+        lab.run_pods_on("n1");
+        assert_has(
+            &lab.expect(1, &["SiteDown"]).remedy,
+            "delete ingressclass theirs",
+        );
+        let status = |entries: Value| json!({"status": {"loadBalancer": {"ingress": entries}}});
+        lab.world
+            .merge(INGRESS, status(json!([{"hostname": "outside.test"}])));
+        lab.expect_well();
+        lab.world.merge(INGRESS, status(json!([])));
+        lab.workload("deployments.apps", own, Some(1));
+        lab.run_pods_on("n1");
+        lab.expect_well();
+    }
 }

@@ -4,9 +4,10 @@
 //! change of any other field reaches nobody.
 
 use bytes::Bytes;
+use k8s_openapi::api::networking::v1::Ingress;
 use kagero_records::traffic::NODE_LABELS;
 use kagero_resource::cache::addresses::LEASE_KEY_PREFIX;
-use kagero_resource::cache::ingresses::SERVES_INGRESS;
+use kagero_resource::cache::ingresses::{SERVES_INGRESS, SERVES_OWN_ADDRESSES, class_of};
 use kagero_resource::cache::nodes::{CONTACT, INCARNATION};
 use kagero_resource::corefile;
 use kagero_store::{Record, View};
@@ -25,9 +26,15 @@ const PUBLIC_PREFIXES: [&str; 6] = [
     "runtimeclasses.node.k8s.io/",
     "services/",
 ];
-/// The key prefixes of the kinds that are, with the pods, copied only while there are NetworkPolicies.
 const POLICIES_PREFIX: &str = "networkpolicies.networking.k8s.io/";
-const NAMESPACES_PREFIX: &str = "namespaces/";
+/// The key prefixes of the kinds that are copied only while there are NetworkPolicies.
+const FOR_POLICIES: [&str; 5] = [
+    "ingressclasses.networking.k8s.io/",
+    "ingresses.networking.k8s.io/",
+    "namespaces/",
+    POLICIES_PREFIX,
+    PODS_PREFIX,
+];
 
 /// The copy, as its followers watch it.
 #[derive(Default)]
@@ -41,8 +48,7 @@ impl NetworkCopy {
     /// Takes in the changes that led to `view`. Wakes the followers only if the copy has changed.
     pub(super) fn update(&mut self, view: &View, changes: &Changes) {
         let has_policies = view.range(POLICIES_PREFIX).next().is_some();
-        let for_policies = [POLICIES_PREFIX, NAMESPACES_PREFIX, PODS_PREFIX];
-        let for_policies = for_policies.into_iter().filter(|_| has_policies);
+        let for_policies = FOR_POLICIES.into_iter().filter(|_| has_policies);
         let prefixes: Vec<_> = PUBLIC_PREFIXES.into_iter().chain(for_policies).collect();
         let is_copied = |key: &&str| {
             *key == corefile::STORE_KEY || prefixes.iter().any(|prefix| key.starts_with(prefix))
@@ -82,8 +88,17 @@ fn trim(key: &str, json: &Bytes) -> Bytes {
     match key.split_once('/') {
         Some(("nodes", _)) => trim_node(json),
         Some(("pods", _)) => trim_pod(json),
+        Some(("ingresses.networking.k8s.io", _)) => trim_ingress(json),
         _ => json.clone(),
     }
+}
+
+/// NetworkPolicies need only the class of an Ingress.
+fn trim_ingress(ingress: &[u8]) -> Bytes {
+    let ingress: Ingress = serde_json::from_slice(ingress).unwrap_or_default();
+    json!({"metadata": {}, "spec": {"ingressClassName": class_of(&ingress)}})
+        .to_string()
+        .into()
 }
 
 /// An object with those of the named fields that `object` has.
@@ -103,7 +118,10 @@ fn trim_node(node: &[u8]) -> Bytes {
     );
     let mut metadata = pick(&node["metadata"], &["name", "uid", "creationTimestamp"]);
     metadata["labels"] = pick(labels, &NODE_LABELS);
-    metadata["annotations"] = pick(annotations, &[INCARNATION, SERVES_INGRESS]);
+    metadata["annotations"] = pick(
+        annotations,
+        &[INCARNATION, SERVES_INGRESS, SERVES_OWN_ADDRESSES],
+    );
     if let Some(Ok(contact)) = annotations[CONTACT].as_str().map(serde_json::from_str) {
         let mut contact = pick(
             &contact,
@@ -200,6 +218,24 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_learns_only_the_class_of_an_ingress() {
+        let annotations = json!({"kubernetes.io/ingress.class": "nginx", "a": "private"});
+        let ingress = json!({"metadata": {"annotations": annotations}, "spec": {"rules": [{"host": "private"}]}});
+        let copy = |has_policies| {
+            copied(
+                "ingresses.networking.k8s.io/a/b",
+                &ingress.to_string(),
+                has_policies,
+            )
+        };
+        assert_eq!(copy(false), None);
+        assert_eq!(
+            copy(true).unwrap(),
+            r#"{"metadata":{},"spec":{"ingressClassName":"nginx"}}"#
+        );
+    }
+
+    #[test]
     fn a_follower_receives_only_allowed_kinds_and_trimmed_pods() {
         let pod = json!({
             "metadata": { "labels": { "app": "db" }, "annotations": { "a": "private" } },
@@ -224,6 +260,8 @@ mod tests {
             let visible_kinds = [
                 "clustertrustbundles",
                 "endpointslices",
+                "ingressclasses",
+                "ingresses",
                 "namespaces",
                 "networkpolicies",
                 "nodes",

@@ -3,26 +3,29 @@
 //! Only the leader places orders, so a cluster orders each certificate once. The ACME server then checks each host: it
 //! sends a token by plain HTTP and expects the matching response (the HTTP-01 challenge). The request may reach any
 //! node, so the response is stored in a ConfigMap that all nodes read. The certificate is stored in the Secret that the
-//! Ingress names. A Secret that this module did not create is never changed.
+//! Ingress names. A Secret that this module did not create, or that is cert-manager's, is never changed.
 
+mod brake;
 mod due;
 mod order;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Recipient;
+use brake::Brake;
+pub(super) use brake::Held;
 use due::{DueCertificate, due_certificates};
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use kagero_backoff::Backoff;
 use kagero_cluster::replica::{Objects, Replica, StoreHandle};
 use kagero_control::{EventSource, Level, event};
 use kagero_protocol::messages::Submit;
+use kagero_records::cert_manager::CertManager;
 use kagero_records::traffic::{
     ACME_NAMESPACE as NAMESPACE, CHALLENGES_CONFIG_MAP, RENEW_AT_ANNOTATION, challenges_key,
 };
+use kagero_records::vitals::IngressEffect;
 use kagero_resource::cache::ingress_hosts::HostOwners;
 use kagero_resource::limits::shorten_message;
 use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
@@ -44,11 +47,6 @@ use super::{COMPONENT, Dependencies};
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for one order. ACME servers normally need only seconds.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
-/// The pause after a failed order. It is doubled after each further failure, up to [`RETRY_DELAY_MAX`]. Let's Encrypt
-/// allows five failures an hour for a host.
-const RETRY_DELAY: Duration = Duration::from_secs(120);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(6 * 3_600);
-const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX);
 /// A certificate is renewed when the remaining time is less than `lifetime / RENEWAL_DIVISOR`.
 const RENEWAL_DIVISOR: i32 = 3;
 /// The annotation with the directory URL of the server that issued a Secret's certificate. Some releases do not write it.
@@ -101,20 +99,10 @@ pub(super) struct AcmeClient {
     deps: Dependencies,
     ingresses: Objects<Ingress>,
     classes: Objects<IngressClass>,
-    /// For each Secret whose orders failed.
-    backoffs: BTreeMap<ObjectKey, Pause>,
+    brake: Brake,
+    /// What the last search has found held back.
+    held: BTreeSet<Held>,
     troubles: Troubles,
-}
-
-/// The pause after failed orders. It ends early if the hosts change, because the mistake may have been in them.
-#[derive(Clone)]
-struct Pause {
-    hosts: Arc<BTreeSet<String>>,
-    failures: u32,
-    until: Instant,
-    ingress: ObjectKey,
-    /// Why the last order has failed.
-    cause: Arc<str>,
 }
 
 impl AcmeClient {
@@ -125,7 +113,8 @@ impl AcmeClient {
             deps,
             ingresses: Objects::new("ingresses.networking.k8s.io").trimmed_by(trim_ingress),
             classes: Objects::new("ingressclasses.networking.k8s.io"),
-            backoffs: BTreeMap::new(),
+            brake: Brake::default(),
+            held: BTreeSet::new(),
             troubles,
         }
     }
@@ -148,15 +137,12 @@ impl AcmeClient {
             }
             let is_leader = self.deps.cluster_view.is_leading();
             let Some(view) = newest_view.as_ref().filter(|_| is_leader) else {
-                self.troubles.set_failed_orders(std::iter::empty());
+                self.set_held(BTreeSet::new());
                 continue;
             };
             if let Some(next_due) = self.next_due_certificate(view).await {
                 self.order(next_due, view).await;
             }
-            let failed = self.backoffs.values();
-            self.troubles
-                .set_failed_orders(failed.map(|pause| (&pause.ingress, &*pause.cause)));
             // Give the replica time to apply the writes before the next check.
             sleep(Duration::from_secs(1)).await;
         }
@@ -166,7 +152,7 @@ impl AcmeClient {
     async fn next_due_certificate(&mut self, view: &View) -> Option<DueCertificate> {
         let served = served_ingresses(&self.ingresses, &self.classes);
         let (view, wall_time, now) = (view.clone(), self.deps.clock.wall_time(), Instant::now());
-        let mut backoffs = self.backoffs.clone();
+        let mut brake = self.brake.clone();
         let server = self.options.server.clone();
         let search = move || {
             let owners = HostOwners::new(served.values().map(AsRef::as_ref));
@@ -175,25 +161,33 @@ impl AcmeClient {
                 .map(|keyed| permitted_part(&owners, keyed).0)
                 .collect();
             let ingresses = served.keys().zip(parts.iter().map(AsRef::as_ref));
-            let due = due_certificates(ingresses, &view, &server, wall_time);
-            let due_secrets: BTreeSet<_> = due.iter().map(|due| due.secret.clone()).collect();
-            backoffs.retain(|secret, _| due_secrets.contains(secret));
-            let is_backoff_over = |due: &DueCertificate| {
-                backoffs
-                    .get(&due.secret)
-                    .is_none_or(|backoff| backoff.until <= now || *backoff.hosts != due.hosts)
-            };
-            let next_due = due.into_iter().find(is_backoff_over);
-            (next_due, backoffs)
+            let cert_manager = CertManager::of(&view, ingresses.clone());
+            let due = due_certificates(ingresses, &view, &cert_manager, &server, wall_time);
+            (brake.admit(due, cert_manager.is_installed, now), brake)
         };
         #[expect(
             clippy::disallowed_methods,
             reason = "no simulation orders certificates"
         )]
         let found = tokio::task::spawn_blocking(search).await;
-        let (next_due, backoffs) = found.ok()?;
-        self.backoffs = backoffs;
+        let ((next_due, held), brake) = found.ok()?;
+        self.brake = brake;
+        self.set_held(held);
         next_due
+    }
+
+    fn set_held(&mut self, held: BTreeSet<Held>) {
+        let earlier = std::mem::take(&mut self.held);
+        // A failure has its Event already.
+        for new in held
+            .difference(&earlier)
+            .filter(|it| it.effect == IngressEffect::OrderBraked)
+        {
+            let message = format!("No new certificate yet: {}", new.cause);
+            self.write_event(&new.ingress, Level::Warning, "CertificateDelayed", &message);
+        }
+        self.troubles.set_held_orders(&held);
+        self.held = held;
     }
 
     async fn order(&mut self, due: DueCertificate, view: &View) {
@@ -218,8 +212,8 @@ impl AcmeClient {
             Err(error) => Err(error),
         };
         match stored {
-            Ok(()) => {
-                self.backoffs.remove(&due.secret);
+            Ok(renewal) => {
+                self.brake.note_success(due.hosts, renewal, Instant::now());
                 let message = format!(
                     "Got a certificate for {hosts}; it is in Secret {}",
                     due.secret
@@ -227,18 +221,8 @@ impl AcmeClient {
                 self.write_event(&due.ingress, Level::Normal, "CertificateIssued", &message);
             }
             Err(error) => {
-                let backoff = self.backoffs.get(&due.secret);
-                let failures = backoff.map_or(0, |backoff| backoff.failures);
-                let delay = BACKOFF.delay(failures);
                 let error = shorten_message(error.to_string());
-                let backoff = Pause {
-                    ingress: due.ingress.clone(),
-                    cause: format!("the order has failed: {error}").into(),
-                    hosts: Arc::new(due.hosts),
-                    failures: failures + 1,
-                    until: Instant::now() + delay,
-                };
-                self.backoffs.insert(due.secret, backoff);
+                let delay = self.brake.note_failure(due.hosts, &error, Instant::now());
                 let minutes = delay.as_secs() / 60;
                 let message = format!(
                     "No certificate for {hosts}: {error}. The next attempt is in {minutes} min"
@@ -268,14 +252,14 @@ impl AcmeClient {
     }
 }
 
-/// Writes a certificate to its Secret.
+/// Writes a certificate to its Secret. Returns the time until its renewal.
 async fn store_certificate(
     due: &DueCertificate,
     issued: &IssuedCertificate,
     server: &str,
     submit: &Recipient<Submit>,
     now: Timestamp,
-) -> Result<(), OrderError> {
+) -> Result<Duration, OrderError> {
     let certificate = CertificateDer::from_pem_slice(issued.chain.as_bytes()).ok();
     let validity = certificate
         .as_ref()
@@ -285,11 +269,13 @@ async fn store_certificate(
     let annotations = json!({RENEW_AT_ANNOTATION: renew_at.to_string(), SERVER_ANNOTATION: server});
     let metadata = json!({"name": due.secret.name, "annotations": annotations});
     let string_data = json!({"tls.crt": issued.chain, "tls.key": issued.key});
-    let secret = json!({
+    let mut secret = json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": metadata,
         "type": "kubernetes.io/tls", "stringData": string_data,
     });
-    let request = if due.is_renewal {
+    let request = if let Some(revision) = due.replaces {
+        // Somebody else may have taken the Secret over during the order.
+        secret["metadata"]["resourceVersion"] = revision.to_string().into();
         patch("secrets", &due.secret, secret)
     } else {
         let secrets = ResourceName::new("", "v1", "secrets");
@@ -303,7 +289,7 @@ async fn store_certificate(
     if !due::covers(issued.chain.as_bytes(), &due.hosts) {
         return Err(OrderError::LacksHost);
     }
-    Ok(())
+    Ok(renew_at.duration_since(now).unsigned_abs())
 }
 
 fn patch(plural: &str, key: &ObjectKey, patch: Value) -> Request {

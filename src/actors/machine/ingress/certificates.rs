@@ -7,12 +7,29 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::networking::v1::Ingress;
 use kagero_ingress::{CertificateError, Certificates, parse_certificate};
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::ingress_hosts::{redirected_hosts, rules_of, wildcard_of};
 use kagero_store::{Revision, View};
 use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
 use super::routes::oldest_first;
 use super::secrets::{revision, store_key};
+
+/// So many items of an Ingress' `tls` are searched for each host that none of them lists.
+const SEARCHED_ITEMS_MAX: usize = 32;
+
+/// The certificates of one door.
+pub(super) struct Loaded {
+    pub(super) certificates: Certificates,
+    /// The hosts of each Ingress that its `tls` does not list, but that one of its certificates is for.
+    pub(super) other_hosts: BTreeMap<ObjectKey, BTreeSet<String>>,
+}
+
+/// A certificate with its key.
+struct KeyPair {
+    key: Arc<CertifiedKey>,
+    names: BTreeSet<String>,
+}
 
 /// The part of a TLS Secret that matters here.
 #[derive(Deserialize)]
@@ -25,7 +42,7 @@ struct TlsSecret {
 struct CachedKeyPair {
     revision: Revision,
     /// `None` if the Secret is missing. The error says why it is unusable.
-    key: Result<Option<Arc<CertifiedKey>>, String>,
+    key: Result<Option<KeyPair>, String>,
 }
 
 /// A cache of the TLS Secrets that Ingresses refer to.
@@ -35,7 +52,7 @@ pub(super) struct TlsSecretCache {
     cache: BTreeMap<ObjectKey, CachedKeyPair>,
 }
 
-/// A Secret that does not contain a certificate and its key.
+/// A Secret that has no usable certificate and key.
 #[derive(Debug)]
 pub(super) struct UnusableSecret {
     pub(super) secret: ObjectKey,
@@ -92,11 +109,12 @@ impl TlsSecretCache {
         &mut self,
         view: &View,
         ingresses: impl Iterator<Item = (&'a ObjectKey, &'a Arc<Ingress>)>,
-    ) -> (Certificates, Vec<UnusableSecret>) {
+    ) -> (Loaded, Vec<UnusableSecret>) {
         let (mut key_pairs_by_host, mut unusable) = (BTreeMap::new(), Vec::new());
         let mut old_cache = std::mem::take(&mut self.cache);
         // If several Ingresses name the same host, the oldest one provides its certificate.
-        for (ingress_key, ingress) in oldest_first(ingresses.collect()) {
+        let ingresses = oldest_first(ingresses.collect());
+        for &(ingress_key, ingress) in &ingresses {
             for (secret, secret_hosts) in tls_secrets_of(ingress_key, ingress) {
                 let current_revision = revision(view, &secret);
                 let cached = old_cache
@@ -119,22 +137,62 @@ impl TlsSecretCache {
                         reason: reason.clone(),
                     });
                 }
-                if let Ok(Some(key)) = &entry.key {
+                if let Ok(Some(KeyPair { key, .. })) = &entry.key {
                     for name in secret_hosts {
                         key_pairs_by_host.entry(name).or_insert_with(|| key.clone());
                     }
                 }
             }
         }
-        (
-            Certificates::new(key_pairs_by_host, self.default_certificate.clone()),
-            unusable,
-        )
+        let mut other_hosts = BTreeMap::<_, BTreeSet<_>>::new();
+        for (ingress_key, ingress) in ingresses {
+            for (host, key) in self.for_other_hosts(ingress_key, ingress) {
+                other_hosts
+                    .entry(ingress_key.clone())
+                    .or_default()
+                    .insert(host.clone());
+                key_pairs_by_host.entry(host).or_insert(key);
+            }
+        }
+        let loaded = Loaded {
+            certificates: Certificates::new(key_pairs_by_host, self.default_certificate.clone()),
+            other_hosts,
+        };
+        (loaded, unusable)
+    }
+
+    /// As in ingress-nginx and Traefik, a certificate serves all hosts of its Ingress that it is for, listed or not.
+    fn for_other_hosts(
+        &self,
+        key: &ObjectKey,
+        ingress: &Ingress,
+    ) -> Vec<(String, Arc<CertifiedKey>)> {
+        let items = tls_secrets_of(key, ingress);
+        let listed: BTreeSet<&String> = items.iter().flat_map(|(_, hosts)| hosts).collect();
+        let searched = items.iter().take(SEARCHED_ITEMS_MAX);
+        let pairs =
+            searched.filter_map(|(secret, _)| self.cache.get(secret)?.key.as_ref().ok()?.as_ref());
+        let pairs: Vec<&KeyPair> = pairs.collect();
+        let hosts = rules_of(ingress).filter_map(|rule| rule.host.clone());
+        let hosts = hosts.chain(redirected_hosts(ingress));
+        let found = hosts
+            .filter(|host| !listed.contains(host))
+            .filter_map(|host| {
+                let wildcard = wildcard_of(&host);
+                let pair = pairs.iter().find(|pair| {
+                    wildcard
+                        .iter()
+                        .chain([&host])
+                        .any(|it| pair.names.contains(it))
+                })?;
+                Some((host, pair.key.clone()))
+            });
+        found.collect()
     }
 }
 
 /// Reads the certificate and key in a Secret. Returns `None` if the Secret does not exist.
-fn load_key_pair(view: &View, secret: &ObjectKey) -> Result<Option<Arc<CertifiedKey>>, String> {
+fn load_key_pair(view: &View, secret: &ObjectKey) -> Result<Option<KeyPair>, String> {
     let Some(record) = view.get(&store_key(secret)) else {
         return Ok(None);
     };
@@ -144,8 +202,11 @@ fn load_key_pair(view: &View, secret: &ObjectKey) -> Result<Option<Arc<Certified
         let field = tls_secret.data.get(name).map(|bytes| bytes.0.as_slice());
         field.ok_or_else(|| format!("it has no {name}"))
     };
-    let key = parse_certificate(field("tls.crt")?, field("tls.key")?);
-    key.map(Some).map_err(|error| error.to_string())
+    let chain = field("tls.crt")?;
+    let key = parse_certificate(chain, field("tls.key")?).map_err(|error| error.to_string())?;
+    let names = kagero_trust::first_certificate(chain).map(|leaf| kagero_trust::dns_names(&leaf));
+    let names = names.unwrap_or_default();
+    Ok(Some(KeyPair { key, names }))
 }
 
 #[cfg(test)]
@@ -236,5 +297,33 @@ mod tests {
             changed && reasons[0].contains("no certificate"),
             "{reasons:?}"
         );
+    }
+
+    #[test]
+    fn a_certificate_serves_the_other_hosts_of_its_ingress_that_it_is_for() {
+        let names = ["a.x", "b.x", "*.c.x", "foreign.x"].map(str::to_owned);
+        let made = rcgen::generate_simple_self_signed(names).unwrap();
+        let [chain, key] =
+            [made.cert.pem(), made.signing_key.serialize_pem()].map(|it| ByteString(it.into()));
+        let mut store = Store::new();
+        put_secret(
+            &mut store,
+            &json!({"data": {"tls.crt": chain, "tls.key": key}}),
+        );
+        let rules = ["a.x", "b.x", "w.c.x", "plain.x"].map(|host| json!({"host": host}));
+        let spec = json!({"rules": rules, "tls": [{"hosts": ["a.x"], "secretName": "cert"}]});
+        let ingress =
+            Arc::new(serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap());
+        let (key, mut secrets) = (
+            ObjectKey::new("default", "web"),
+            TlsSecretCache::new().unwrap(),
+        );
+        let (loaded, _) = secrets.certificates(&store.view(), std::iter::once((&key, &ingress)));
+        let hosts = ["a.x", "b.x", "w.c.x", "plain.x", "foreign.x", "v.c.x"];
+        assert_eq!(
+            hosts.map(|host| loaded.certificates.has(host)),
+            [true, true, true, false, false, false]
+        );
+        assert_eq!(json!(loaded.other_hosts[&key]), json!(["b.x", "w.c.x"]));
     }
 }

@@ -17,7 +17,7 @@ mod hosts;
 mod login_paths;
 mod own_node;
 mod passwords;
-mod picked;
+pub(crate) mod picked;
 mod problems;
 mod proxies;
 mod rivals;

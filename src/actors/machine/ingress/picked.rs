@@ -1,4 +1,4 @@
-//! [`Picked`] follows the few objects of a kind that matter to the Ingress server, and keeps nothing of the others.
+//! [`Picked`] follows the few objects of a kind that matter to its reader, and keeps nothing of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +9,19 @@ use kagero_resource::cache::split_key;
 use kagero_store::{Record, View};
 
 /// What a reader has picked from the objects under a key prefix.
-pub(super) struct Picked<T> {
+pub(crate) struct Picked<T> {
     prefix: &'static str,
-    pub(super) by_key: BTreeMap<ObjectKey, T>,
+    pub(crate) by_key: BTreeMap<ObjectKey, T>,
 }
 
 impl<T: PartialEq> Picked<T> {
-    pub(super) fn new(prefix: &'static str) -> Self {
+    pub(crate) fn new(prefix: &'static str) -> Self {
         let by_key = BTreeMap::new();
         Self { prefix, by_key }
     }
 
     /// Calls `pick` with the JSON of each changed object. Returns the keys whose results have changed.
-    pub(super) async fn update(
+    pub(crate) async fn update(
         &mut self,
         state_update: &StateUpdate,
         pick: impl Fn(&[u8]) -> Option<T>,
@@ -39,7 +39,7 @@ impl<T: PartialEq> Picked<T> {
     }
 
     /// Calls `pick` with the JSON of each object.
-    pub(super) async fn of(
+    pub(crate) async fn of(
         prefix: &'static str,
         view: &View,
         pick: impl Fn(&[u8]) -> Option<T>,

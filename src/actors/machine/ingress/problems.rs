@@ -20,7 +20,7 @@ pub(super) fn unusable_secret(unusable: &UnusableSecret) -> Problem {
         ingress,
         reason,
     } = unusable;
-    let message = format!("Secret {secret} does not contain a certificate and its key: {reason}");
+    let message = format!("Secret {secret} has no certificate that Kagero can use: {reason}");
     of(ingress, "BadCertificate", message)
 }
 

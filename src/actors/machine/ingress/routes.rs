@@ -16,7 +16,7 @@ pub(super) use crossings::UNGUARDED;
 use k8s_openapi::api::core::v1::ServiceSpec;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
 use kagero_ingress::{
-    Affinity, Certificates, ExternalAuth, LookAhead, PathMatch, Pods, Route, Rule, Site,
+    ACME_CHALLENGE_PREFIX, Affinity, ExternalAuth, LookAhead, PathMatch, Pods, Route, Rule, Site,
     WaitingRoom, is_redirect_target,
 };
 use kagero_resource::ObjectKey;
@@ -32,6 +32,7 @@ use serde::Deserialize;
 use super::annotations::{
     self, AnnotationSettings, BasicAuthSettings, HttpsRedirect, REASON_BYTES_MAX, ServiceSettings,
 };
+use super::certificates::Loaded;
 use super::passwords::UsersResult;
 use super::waiting_rooms::PortKey;
 use crate::services::slices::Slice;
@@ -149,7 +150,7 @@ impl Draft {
 pub(super) struct RulesBuilder<'a> {
     lookup: &'a dyn ObjectLookup,
     /// Without them, no host counts as having a certificate.
-    pub(super) certificates: Option<&'a Certificates>,
+    pub(super) certificates: Option<&'a Loaded>,
     drafts: Vec<Draft>,
     problems: Problems,
     /// A cache, so that all paths to the same Service port share one list of endpoints.
@@ -214,7 +215,10 @@ impl<'a> RulesBuilder<'a> {
         let origin = Rc::new(Origin {
             key: key.clone(),
             class: class_of(ingress).unwrap_or_default().to_owned(),
-            tls_hosts: TlsHosts::of(spec),
+            tls_hosts: TlsHosts::of(
+                spec,
+                self.certificates.and_then(|all| all.other_hosts.get(key)),
+            ),
             route: self.common_route(key, &settings),
             settings,
         });
@@ -330,12 +334,22 @@ impl<'a> RulesBuilder<'a> {
             HttpsRedirect::Never => {}
             HttpsRedirect::OnceCertified => {
                 route.prefers_tls = origin.tls_hosts.contains(&host)
-                    && self.certificates.is_some_and(|all| all.has(&host));
+                    && self
+                        .certificates
+                        .is_some_and(|all| all.certificates.has(&host));
             }
             HttpsRedirect::HostsWithCertificate => {
                 route.needs_tls = origin.tls_hosts.contains(&host);
             }
             HttpsRedirect::Always => route.needs_tls = true,
+        }
+        // These are ingress-nginx's defaults: an authority has no password, and the site may have no certificate yet.
+        if is_for_challenges(&path) {
+            (route.prefers_tls, route.needs_tls) = (false, false);
+            // A rewrite may lead to any page.
+            if rewrite.is_none() {
+                (route.users, route.external_auth) = (None, None);
+            }
         }
         if let Some(affinity) = &settings.affinity {
             route.affinity = Some(Arc::new(with_cookie_path(affinity.clone(), &path)));
@@ -385,6 +399,19 @@ fn path_match(
         _ => PathMatch::Prefix(text),
     };
     (path_match, rewrite)
+}
+
+/// Whether a rule is only for ACME's challenges, or for one token, like the rule that cert-manager adds.
+fn is_for_challenges(path: &PathMatch) -> bool {
+    let is_token = |text: &str| {
+        text.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    let text = path.text();
+    text == ACME_CHALLENGE_PREFIX.trim_end_matches('/')
+        || text
+            .strip_prefix(ACME_CHALLENGE_PREFIX)
+            .is_some_and(is_token)
 }
 
 /// Gives a cookie without a path that of its rule, if browsers can compare it with their URLs.

@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kagero_cluster::replica::{Objects, StateUpdate};
-use kagero_ingress::{
-    AddressRanges, CertificateError, Certificates, Pods, State, Table, WaitingRoom,
-};
+use kagero_ingress::{AddressRanges, CertificateError, Pods, State, Table, WaitingRoom};
+use kagero_records::cert_manager::ISSUER_ANNOTATIONS;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::addresses::{ADDRESS, LEASE_KEY_PREFIX, asks_for_address};
 use kagero_resource::cache::crossings::LOGIN_NAMESPACE;
@@ -25,7 +24,7 @@ use kagero_resource::validate::ingress::{
 };
 use kagero_store::{Revision, View};
 
-use super::certificates::TlsSecretCache;
+use super::certificates::{Loaded, TlsSecretCache};
 use super::doors::{self, Door};
 use super::global_rules::GlobalRules;
 use super::login_paths::{self, Paths};
@@ -90,6 +89,7 @@ pub(super) fn trim_ingress(ingress: &mut Ingress) {
     if let Some(annotations) = &mut ingress.metadata.annotations {
         annotations.retain(|name, value| {
             name.starts_with(NGINX_PREFIX)
+                || ISSUER_ANNOTATIONS.contains(&name.as_str())
                 || [
                     CLASS_ANNOTATION,
                     ADDRESS,
@@ -233,7 +233,7 @@ impl Sources {
         let mut sites = Sites::default();
         for (door, ingresses) in by_door {
             let (added, too_large): (Vec<_>, Vec<_>) = ingresses.into_iter().partition(fits);
-            let certificates = self.certificates(
+            let loaded = self.certificates(
                 view,
                 door,
                 &hosts::for_certificates(&owners, &added),
@@ -243,7 +243,7 @@ impl Sources {
                 &added,
                 &too_large,
                 &written,
-                &certificates,
+                &loaded,
                 &mut built.problems,
                 &mut sites,
             );
@@ -253,7 +253,7 @@ impl Sources {
                 door,
                 State {
                     table,
-                    certificates,
+                    certificates: loaded.certificates,
                     challenges,
                 },
             );
@@ -270,15 +270,15 @@ impl Sources {
         door: Door,
         ingresses: &[(&ObjectKey, Arc<Ingress>)],
         found: &mut BTreeSet<Problem>,
-    ) -> Result<Certificates, CertificateError> {
+    ) -> Result<Loaded, CertificateError> {
         let cache = match self.tls_secrets.entry(door) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(TlsSecretCache::new()?),
         };
         let ingresses = ingresses.iter().map(|(key, ingress)| (*key, ingress));
-        let (certificates, unusable) = cache.certificates(view, ingresses);
+        let (loaded, unusable) = cache.certificates(view, ingresses);
         found.extend(unusable.iter().map(problems::unusable_secret));
-        Ok(certificates)
+        Ok(loaded)
     }
 
     fn table(
@@ -286,7 +286,7 @@ impl Sources {
         added: &[Keyed<'_>],
         left_out: &[Keyed<'_>],
         written: &Paths<'_>,
-        certificates: &Certificates,
+        certificates: &Loaded,
         found: &mut BTreeSet<Problem>,
         sites: &mut Sites,
     ) -> Table {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use kagero_records::vitals::{IngressEffect, IngressTrouble};
 use kagero_resource::ObjectKey;
 
+use super::acme::Held;
 use super::routes::{Problem, UNGUARDED};
 
 /// Each kind of trouble is told for so many Ingresses. There may be thousands.
@@ -37,13 +38,10 @@ impl Troubles {
         self.0.borrow_mut().of_rules = troubles.take(TROUBLES_MAX).collect();
     }
 
-    /// Takes each Ingress whose last order has failed, and why.
-    pub(super) fn set_failed_orders<'a>(
-        &self,
-        orders: impl Iterator<Item = (&'a ObjectKey, &'a str)>,
-    ) {
-        let troubles =
-            orders.map(|(ingress, why)| trouble(ingress, IngressEffect::OrderFailed, why));
+    pub(super) fn set_held_orders(&self, held: &BTreeSet<Held>) {
+        let troubles = held
+            .iter()
+            .map(|it| trouble(&it.ingress, it.effect, &it.cause));
         self.0.borrow_mut().of_orders = troubles.take(TROUBLES_MAX).collect();
     }
 

@@ -8,6 +8,7 @@ mod packed_labels;
 mod pod_policies;
 mod selector_budget;
 mod shared_limit;
+mod stand_in;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -23,6 +24,7 @@ use kagero_resource::cache::split_key;
 use kagero_store::View;
 
 use self::pod_policies::{Cluster, Namespace, Pod, pod_policies};
+use self::stand_in::StandInSources;
 use super::services::{trimmed_nodes, update_local_nodes};
 
 const POLICIES_PREFIX: &str = "networkpolicies.networking.k8s.io/";
@@ -51,6 +53,7 @@ struct PolicyPeers {
     pods: Objects<Pod>,
     namespaces: Objects<Namespace>,
     nodes: Objects<Node>,
+    stand_in: StandInSources,
     /// The nodes on this machine, including this one.
     local_nodes: BTreeSet<String>,
     /// The pods that have an address; no rule concerns others. [`Pod`] has only the fields that policies need. Most
@@ -64,6 +67,7 @@ impl PolicyPeers {
             pods: Objects::new("pods"),
             namespaces: Objects::new("namespaces").ignoring_other_fields(),
             nodes: trimmed_nodes(),
+            stand_in: StandInSources::new(),
             local_nodes: BTreeSet::new(),
             evaluated_pods: BTreeMap::new(),
         }
@@ -72,6 +76,7 @@ impl PolicyPeers {
     /// Applies the changes of the state. Returns true if the rules may change.
     async fn update(&mut self, state_update: &StateUpdate, node: &str) -> bool {
         let mut has_changed = !self.namespaces.update(state_update).await.is_empty();
+        has_changed |= self.stand_in.update(state_update).await;
         let changed_nodes = self.nodes.update(state_update).await;
         has_changed |= update_local_nodes(&mut self.local_nodes, &self.nodes, &changed_nodes, node);
         for key in self.pods.update(state_update).await {
@@ -152,11 +157,12 @@ impl PolicyEnforcer {
             pods: snapshot(peers.evaluated_pods.iter()),
             namespaces: snapshot(peers.namespaces.iter()),
             nodes: peers.local_nodes.clone(),
+            stand_in: peers.stand_in.current.clone(),
             process_memory_bytes: self.process_memory_bytes,
         });
-        let sent_rules = self.sent_rules.clone();
+        let (sent_rules, view) = (self.sent_rules.clone(), view.clone());
         let changed_rules = move || {
-            let rules = cluster.as_ref().map(pod_policies);
+            let rules = cluster.map(|cluster| pod_policies(&cluster.with_exposed_ports(&view)));
             (sent_rules.as_deref() != Some(&rules)).then(|| (Arc::new(rules.clone()), rules))
         };
         // A single policy may have thousands of selectors, which take seconds.

@@ -12,11 +12,13 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kagero_env::data_plane::{AllowRule, Peers, PodPolicies, PodPolicy, PortRange, Protocol};
 use kagero_resource::ObjectKey;
 use kagero_resource::selector::Labels;
+use kagero_store::View;
 use serde::Deserialize;
 
 use super::packed_labels::PackedLabels;
 use super::selector_budget::{SELECTORS_MAX, SelectorBudget};
 use super::shared_limit::SharedLimit;
+use super::stand_in::StandIn;
 
 /// The fields of a pod that NetworkPolicies need.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
@@ -116,6 +118,7 @@ pub(super) struct Cluster {
     pub(super) namespaces: ObjectList<Namespace>,
     /// The names of the nodes on this machine.
     pub(super) nodes: BTreeSet<String>,
+    pub(super) stand_in: StandIn,
     /// The bytes of memory that the node's process may use.
     pub(super) process_memory_bytes: u64,
 }
@@ -221,11 +224,24 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
                 let rule = cluster.resolve_rule(namespace, peers, ports, &mut sets);
                 let named_port_rules =
                     is_egress.then(|| rule.allowed_by_port_name(namespace, &mut sets));
+                let is_controller = |peer| {
+                    cluster
+                        .stand_in
+                        .is_selected_by(peer, namespace, &cluster.namespaces)
+                };
+                let admits_proxies =
+                    !is_egress && peers.unwrap_or_default().iter().any(is_controller);
                 for (_, pod, address) in &selected {
+                    let proxy_ports = admits_proxies
+                        .then(|| rule.port_numbers(Some(pod)))
+                        .flatten();
                     let target: Option<&Pod> = if is_egress { None } else { Some(pod) };
                     let additions = rule
                         .allowed(target)
-                        .chain(named_port_rules.iter().flatten().cloned());
+                        .chain(named_port_rules.iter().flatten().cloned())
+                        .chain(
+                            proxy_ports.and_then(|ports| cluster.stand_in.rule(*address, &ports)),
+                        );
                     let pod_direction = (namespace, *address, is_egress);
                     if !rule_counts.try_allow(&mut result, pod_direction, additions) {
                         over_budget.insert(pod_direction);
@@ -364,6 +380,18 @@ fn enforce_rule_limit(result: &mut PodPolicies, pods: &[LocalPod<'_>]) {
 }
 
 impl Cluster {
+    /// Completes [`Self::stand_in`] for the pods of this machine.
+    pub(super) fn with_exposed_ports(mut self, view: &View) -> Self {
+        let local: BTreeSet<IpAddr> = self
+            .local_pods()
+            .iter()
+            .map(|(.., address)| *address)
+            .collect();
+        self.stand_in
+            .read_exposed_ports(view, |address| local.contains(&address));
+        self
+    }
+
     /// The pods of this machine, once for each of their addresses.
     fn local_pods(&self) -> Vec<LocalPod<'_>> {
         let local = self.pods.iter().filter(|(_, pod)| {
@@ -478,19 +506,22 @@ impl Cluster {
 }
 
 impl ResolvedRule {
-    /// The allowed peers with their ports. `target` is the destination pod. A named port is looked up in that pod, and
-    /// is skipped if it is not found there.
+    /// The allowed ports; empty for all, and `None` for none. `target` is the destination pod. A named port is looked up
+    /// in that pod, and is skipped if it is not found there.
+    fn port_numbers(&self, target: Option<&Pod>) -> Option<BTreeSet<PortRange>> {
+        let ports = self.ports.iter();
+        let numbers: BTreeSet<_> = ports.filter_map(|port| port_range(port, target)).collect();
+        (self.ports.is_empty() || !numbers.is_empty()).then_some(numbers)
+    }
+
+    /// The allowed peers with their [ports](Self::port_numbers).
     fn allowed(&self, target: Option<&Pod>) -> impl Iterator<Item = AllowRule> {
-        let numbers: BTreeSet<_> = self
-            .ports
-            .iter()
-            .filter_map(|port| port_range(port, target))
-            .collect();
-        let allows_some_port = self.ports.is_empty() || !numbers.is_empty();
-        let peers_list = self.addresses.iter().filter(move |_| allows_some_port);
-        peers_list.map(move |peers| AllowRule {
-            peers: peers.clone(),
-            ports: numbers.clone(),
+        let numbers = self.port_numbers(target);
+        self.addresses.iter().filter_map(move |peers| {
+            Some(AllowRule {
+                ports: numbers.clone()?,
+                peers: peers.clone(),
+            })
         })
     }
 

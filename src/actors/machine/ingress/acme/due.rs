@@ -6,8 +6,9 @@ use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_records::cert_manager::CertManager;
 use kagero_resource::ObjectKey;
-use kagero_store::View;
+use kagero_store::{Revision, View};
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -24,8 +25,8 @@ pub(super) struct DueCertificate {
     pub hosts: BTreeSet<String>,
     /// The Ingress that gets the Events about the order.
     pub ingress: ObjectKey,
-    /// Whether the Secret already exists, so that the new certificate replaces an old one.
-    pub is_renewal: bool,
+    /// The revision of the Secret whose certificate is replaced; `None` if there is no Secret.
+    pub replaces: Option<Revision>,
 }
 
 /// The Secret of a certificate or of the account.
@@ -36,10 +37,12 @@ struct StoredSecret {
     data: BTreeMap<String, ByteString>,
 }
 
-/// The certificates of these Ingresses that are missing, expire soon, lack a host, or are not from `server`.
+/// The certificates of these Ingresses that are missing, expire soon, lack a host, or are not from `server`. Those of
+/// users and of cert-manager are never due.
 pub(super) fn due_certificates<'a>(
     ingresses: impl Iterator<Item = (&'a ObjectKey, &'a Ingress)>,
     view: &View,
+    cert_manager: &CertManager,
     server: &str,
     now: Timestamp,
 ) -> Vec<DueCertificate> {
@@ -54,7 +57,7 @@ pub(super) fn due_certificates<'a>(
                     secret,
                     hosts: BTreeSet::new(),
                     ingress: ingress_key.clone(),
-                    is_renewal: false,
+                    replaces: None,
                 });
             due.hosts.extend(hosts);
         }
@@ -63,8 +66,11 @@ pub(super) fn due_certificates<'a>(
     let keep_if_due = |mut due: DueCertificate| {
         let key = format!("secrets/{}/{}", due.secret.namespace, due.secret.name);
         if let Some(record) = view.get(&key) {
-            due.is_renewal = true;
+            due.replaces = Some(record.mod_revision);
             let secret: StoredSecret = serde_json::from_slice(&record.value).ok()?;
+            if cert_manager.keeps(&due.secret, Some(&secret.metadata)) {
+                return None;
+            }
             // A Secret without this annotation is a user's, and is never replaced.
             let annotations = secret.metadata.annotations?;
             let renew_at: Timestamp = annotations.get(RENEW_AT_ANNOTATION)?.parse().ok()?;
@@ -76,6 +82,8 @@ pub(super) fn due_certificates<'a>(
             {
                 return None;
             }
+        } else if cert_manager.keeps(&due.secret, None) {
+            return None;
         }
         (!due.hosts.is_empty()).then_some(due)
     };
@@ -126,21 +134,32 @@ mod tests {
 
     /// What is due for these pairs of Secret and host.
     fn due(store: &Store, server: &str, tls: &[(&str, &str)]) -> Vec<String> {
+        due_with(store, server, tls, &json!({}))
+    }
+
+    fn due_with(
+        store: &Store,
+        server: &str,
+        tls: &[(&str, &str)],
+        annotations: &Value,
+    ) -> Vec<String> {
         let tls = tls
             .iter()
             .map(|(secret, host)| json!({"secretName": secret, "hosts": [host]}));
-        let ingress = json!({"metadata": {}, "spec": {"tls": tls.collect::<Value>()}});
-        let ingress: Ingress = serde_json::from_value(ingress).unwrap();
+        let ingress = json!({"metadata": {"annotations": annotations}, "spec": {"tls": tls.collect::<Value>()}});
+        let mut ingress: Ingress = serde_json::from_value(ingress).unwrap();
+        crate::ingress::sources::trim_ingress(&mut ingress);
         let key = ObjectKey::new("default", "web");
         let now = "2026-02-01T00:00:00Z".parse().unwrap();
         let due = due_certificates(
             std::iter::once((&key, &ingress)),
             &store.view(),
+            &CertManager::of(&store.view(), std::iter::once((&key, &ingress))),
             server,
             now,
         );
         let describe = |due: DueCertificate| {
-            let verb = if due.is_renewal { "replace" } else { "create" };
+            let verb = due.replaces.map_or("create", |_| "replace");
             let hosts = Vec::from_iter(due.hosts).join(" ");
             format!("{verb} {}: {hosts}", due.secret.name)
         };
@@ -205,6 +224,40 @@ mod tests {
             );
             assert_eq!(due(&store, "staging", &tls), ["replace marked: a.example"]);
             assert_eq!(due(&store, "real", &tls), ["replace unmarked: a.example"]);
+        }
+    }
+
+    #[test]
+    fn a_secret_of_cert_manager_is_never_due() {
+        let mut store = Store::new();
+        put(&mut store, "own", &json!({RENEW_AT_ANNOTATION: LATER}));
+        let taken_over =
+            json!({RENEW_AT_ANNOTATION: LATER, "cert-manager.io/certificate-name": "a"});
+        put(&mut store, "written", &taken_over);
+        let tls = [("new", "c"), ("own", "c"), ("written", "c")];
+        let both = ["create new: c", "replace own: c"];
+        let due_by = |store: &Store, name: &str| due_with(store, "real", &tls, &json!({name: "a"}));
+        assert_eq!(
+            due_by(&store, "cert-manager.io/issuer"),
+            both,
+            "it is not installed"
+        );
+
+        let definition =
+            "customresourcedefinitions.apiextensions.k8s.io//certificates.cert-manager.io";
+        store::write(&mut store, definition, Some("{}"));
+        for name in ["cert-manager.io/issuer", "cert-manager.io/cluster-issuer"] {
+            assert_eq!(due_by(&store, name), [""; 0]);
+        }
+        for (namespace, secret, expected) in [
+            ("other", "new", &both[..]),
+            ("default", "new", &both[1..]),
+            ("default", "own", &both[..1]),
+        ] {
+            let certificate = json!({"spec": {"secretName": secret}}).to_string();
+            let key = format!("certificates.cert-manager.io/{namespace}/a");
+            store::write(&mut store, &key, Some(&certificate));
+            assert_eq!(due(&store, "real", &tls), expected);
         }
     }
 }

@@ -14,7 +14,8 @@ use super::Draft;
 pub(super) struct TlsHosts(BTreeSet<String>);
 
 impl TlsHosts {
-    pub(super) fn of(spec: &IngressSpec) -> Self {
+    /// `others` are those that `spec.tls` does not list.
+    pub(super) fn of(spec: &IngressSpec, others: Option<&BTreeSet<String>>) -> Self {
         let items = spec.tls.iter().flatten();
         let mut hosts: Vec<_> = items
             .clone()
@@ -31,6 +32,7 @@ impl TlsHosts {
                     .filter_map(|rule| rule.host.as_ref()),
             );
         }
+        hosts.extend(others.into_iter().flatten());
         Self(hosts.iter().map(|host| host.to_ascii_lowercase()).collect())
     }
 

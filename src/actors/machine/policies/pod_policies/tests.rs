@@ -33,6 +33,7 @@ fn evaluate_policy(spec: Value) -> PodPolicies {
         ],
         namespaces: vec![namespace("a"), namespace("b")],
         nodes: ["n1".to_owned()].into(),
+        stand_in: StandIn::default(),
     })
 }
 
@@ -45,6 +46,7 @@ fn only_the_policies_in_the_namespaces_of_local_pods_are_decoded() {
         pods: vec![pod("b", "web", 2, 80)],
         namespaces: Vec::new(),
         nodes: ["n1".to_owned()].into(),
+        stand_in: StandIn::default(),
     };
     let decoded = cluster.policies_for(&cluster.local_pods());
     let namespaces: Vec<_> = decoded.map(|(key, _)| key.namespace.as_str()).collect();
@@ -109,6 +111,7 @@ fn all_namespaces_together_have_no_limit_on_selectors() {
         pods: names.iter().zip(0..30).map(pod_in).collect(),
         namespaces: Vec::new(),
         nodes: ["n1".to_owned()].into(),
+        stand_in: StandIn::default(),
     });
     for octet in 0..30 {
         let rules = result[&address(octet)].ingress.as_ref().unwrap();
@@ -163,6 +166,7 @@ fn reachable_pods(namespaces: &[(u8, u16)]) -> Vec<usize> {
         pods,
         namespaces: Vec::new(),
         nodes: ["n1".to_owned()].into(),
+        stand_in: StandIn::default(),
     });
     let is_reachable = |octet: &u8| result[&address(*octet)].ingress != Some(BTreeSet::new());
     octets

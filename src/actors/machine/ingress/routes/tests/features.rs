@@ -195,3 +195,39 @@ fn a_service_asks_for_https_in_the_ways_of_traefik() {
         assert_eq!(route.protocol, expected, "{class} {port_name} {scheme}");
     }
 }
+
+#[test]
+fn a_rule_for_challenges_needs_neither_a_login_nor_https() {
+    let (regex, rewrite) = (("use-regex", "true"), ("rewrite-target", "/"));
+    for (path, more, expected) in [
+        ("/.well-known/acme-challenge/t0-k_en", None, (false, false)),
+        ("/.well-known/acme-challenge", None, (false, false)),
+        ("/.well-known/acme-challenge/t", Some(regex), (false, false)),
+        (
+            "/.well-known/acme-challenge/t",
+            Some(rewrite),
+            (true, false),
+        ),
+        (
+            "/.well-known/acme-challenge/t|/a",
+            Some(regex),
+            (true, true),
+        ),
+        ("/.well-known/acme-challenges", None, (true, true)),
+        ("/.well-known", None, (true, true)),
+    ] {
+        for login in [PASSWORD, ("auth-url", "https://login.test/")] {
+            let mut annotations = vec![
+                login,
+                ("force-ssl-redirect", "true"),
+                ("allowlist-source-range", "10.0.0.0/8"),
+            ];
+            annotations.extend(more);
+            let (rules, _) = build(&[ingress(&format!("a{path}"), &annotations)]);
+            let route = &rules[0].route;
+            let has_login = route.users.is_some() || route.external_auth.is_some();
+            assert_eq!((has_login, route.needs_tls), expected, "{path} {more:?}");
+            assert!(route.allowed_from.is_some());
+        }
+    }
+}

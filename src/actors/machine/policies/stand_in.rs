@@ -1,0 +1,459 @@
+//! A NetworkPolicy that admits ingress-nginx or Traefik admits Kagero's proxies while these serve an Ingress of that
+//! controller's class.
+//!
+//! A proxy connects from its node's address in the pod network. So does whatever a node forwards for a node port or an
+//! external address. A pod's port that such a Service leads to therefore stays closed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::{Ingress, IngressSpec, NetworkPolicyPeer};
+use kagero_cluster::replica::StateUpdate;
+use kagero_env::data_plane::{AllowRule, Peers, PortRange, Protocol};
+use kagero_pod_network::gateway;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::ingresses::{
+    class_of, is_served_in, serves_ingresses, serves_own_addresses,
+};
+use kagero_resource::cache::ports::is_load_balancer;
+use kagero_resource::cache::{SERVICE_NAME_LABEL, split_key};
+use kagero_resource::selector::Labels;
+use kagero_resource::validate::ingress::global::Controller;
+use kagero_store::View;
+
+use super::pod_policies::{Namespace, ObjectList};
+use crate::ingress::picked::Picked;
+
+const CLASSES_PREFIX: &str = "ingressclasses.networking.k8s.io/";
+const SLICES_PREFIX: &str = "endpointslices.discovery.k8s.io/";
+const ALL_TCP: PortRange = PortRange {
+    protocol: Protocol::Tcp,
+    first: 0,
+    last: u16::MAX,
+};
+
+/// Where a controller's chart, its manifest and k3s put its pods, and how they label them.
+struct Installation {
+    namespaces: &'static [&'static str],
+    name: &'static str,
+    /// The values of `app.kubernetes.io/instance`.
+    instances: &'static [&'static str],
+}
+
+impl Installation {
+    fn of(controller: Controller) -> Self {
+        match controller {
+            Controller::Nginx => Self {
+                namespaces: &["ingress-nginx"],
+                name: "ingress-nginx",
+                instances: &["ingress-nginx"],
+            },
+            Controller::Traefik => Self {
+                namespaces: &["kube-system", "traefik"],
+                name: "traefik",
+                instances: &["traefik", "traefik-kube-system", "traefik-traefik"],
+            },
+        }
+    }
+
+    fn has_pods_for(&self, selector: &Labels) -> bool {
+        selects(selector, self.instances, |instance| {
+            selector.matches_with(|label| match label {
+                "app.kubernetes.io/name" | "app.kubernetes.io/part-of" => Some(self.name),
+                "app.kubernetes.io/instance" => Some(instance),
+                "app.kubernetes.io/component" => Some("controller"),
+                _ => None,
+            })
+        })
+    }
+
+    /// A namespace that exists has its own labels.
+    fn has_namespace_for(&self, selector: &Labels, existing: &ObjectList<Namespace>) -> bool {
+        selects(selector, self.namespaces, |name| {
+            match existing.iter().find(|(key, _)| key.name == name) {
+                Some((_, namespace)) => namespace.metadata.labels.are_selected_by(selector),
+                None => selector.matches_with(|label| {
+                    let usual = [
+                        "kubernetes.io/metadata.name",
+                        "name",
+                        "app.kubernetes.io/name",
+                        "app.kubernetes.io/instance",
+                    ];
+                    usual.contains(&label).then_some(name)
+                }),
+            }
+        })
+    }
+}
+
+/// Whether a selector means something that has one of these `variants`. One that only excludes must exclude none.
+fn selects(
+    selector: &Labels,
+    variants: &[&'static str],
+    matches: impl Fn(&'static str) -> bool,
+) -> bool {
+    let mut variants = variants.iter().copied();
+    if selector.matches_with(|_| None) {
+        variants.all(matches)
+    } else {
+        variants.any(matches)
+    }
+}
+
+/// The controllers that Kagero stands in for. By default there is none.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct StandIn {
+    controllers: Vec<Controller>,
+    proxies: Arc<BTreeSet<IpAddr>>,
+    /// The Services with a node port or an external address.
+    exposed: BTreeSet<ObjectKey>,
+    /// The TCP ports that these lead to. [`Self::read_exposed_ports`] fills it.
+    exposed_ports: BTreeMap<IpAddr, BTreeSet<u16>>,
+}
+
+impl StandIn {
+    /// Whether a peer of a policy in `namespace` would select the pods of one of the controllers.
+    pub(super) fn is_selected_by(
+        &self,
+        peer: &NetworkPolicyPeer,
+        namespace: &str,
+        existing: &ObjectList<Namespace>,
+    ) -> bool {
+        let is_selected = |controller: &Controller| {
+            let it = Installation::of(*controller);
+            let is_in_namespace = match &peer.namespace_selector {
+                Some(selector) => Labels::of(selector)
+                    .is_ok_and(|selector| it.has_namespace_for(&selector, existing)),
+                None => peer.pod_selector.is_some() && it.namespaces.contains(&namespace),
+            };
+            is_in_namespace
+                && peer.pod_selector.iter().all(|selector| {
+                    Labels::of(selector).is_ok_and(|selector| it.has_pods_for(&selector))
+                })
+        };
+        self.controllers.iter().any(is_selected)
+    }
+
+    /// What the proxies may reach of the pod at `address`, by a rule with these `ports`, which are empty for all.
+    pub(super) fn rule(&self, address: IpAddr, ports: &BTreeSet<PortRange>) -> Option<AllowRule> {
+        let ranges = ports
+            .iter()
+            .copied()
+            .chain(ports.is_empty().then_some(ALL_TCP));
+        let mut open = BTreeSet::new();
+        for range in ranges.filter(|it| it.protocol == Protocol::Tcp && it.first <= it.last) {
+            let exposed = self.exposed_ports.get(&address).into_iter();
+            let mut start = Some(range.first);
+            for &hole in exposed.flat_map(|ports| ports.range(range.first..=range.last)) {
+                let first = start.filter(|first| *first < hole);
+                open.extend(first.map(|first| PortRange {
+                    first,
+                    last: hole - 1,
+                    ..range
+                }));
+                start = (hole < range.last).then(|| hole + 1);
+            }
+            open.extend(start.map(|first| PortRange { first, ..range }));
+        }
+        (!open.is_empty()).then(|| AllowRule {
+            peers: Peers::Pods(self.proxies.clone()),
+            ports: open,
+        })
+    }
+
+    /// This decodes whole namespaces of EndpointSlices, so it must not run on a lane. `is_local` picks the pods that matter.
+    pub(super) fn read_exposed_ports(&mut self, view: &View, is_local: impl Fn(IpAddr) -> bool) {
+        let namespaces: BTreeSet<_> = self.exposed.iter().map(|key| &key.namespace).collect();
+        for namespace in namespaces {
+            let prefix = format!("{SLICES_PREFIX}{namespace}/");
+            let slices = view.range(&prefix).filter_map(|(_, record)| {
+                serde_json::from_slice::<EndpointSlice>(&record.value).ok()
+            });
+            for slice in slices {
+                let service = slice
+                    .metadata
+                    .labels
+                    .as_ref()
+                    .and_then(|it| it.get(SERVICE_NAME_LABEL));
+                if !service
+                    .is_some_and(|name| self.exposed.contains(&ObjectKey::new(namespace, name)))
+                {
+                    continue;
+                }
+                let ports = slice.ports.iter().flatten();
+                let ports =
+                    ports.filter(|port| port.protocol.as_deref().is_none_or(|it| it == "TCP"));
+                let numbers: Vec<u16> = ports
+                    .filter_map(|port| port.port?.try_into().ok())
+                    .collect();
+                let addresses = slice.endpoints.iter().flat_map(|it| &it.addresses);
+                for address in addresses
+                    .filter_map(|it| it.parse().ok())
+                    .filter(|it| is_local(*it))
+                {
+                    self.exposed_ports
+                        .entry(address)
+                        .or_default()
+                        .extend(&numbers);
+                }
+            }
+        }
+    }
+}
+
+/// Keeps a [`StandIn`] up to date.
+pub(super) struct StandInSources {
+    /// The class of each Ingress that is written for a [`Controller`].
+    classes: Picked<String>,
+    proxies: Picked<Vec<IpAddr>>,
+    exposed: Picked<()>,
+    pub(super) current: StandIn,
+}
+
+impl StandInSources {
+    pub(super) fn new() -> Self {
+        Self {
+            classes: Picked::new("ingresses.networking.k8s.io/"),
+            proxies: Picked::new("nodes/"),
+            exposed: Picked::new("services/"),
+            current: StandIn::default(),
+        }
+    }
+
+    /// Applies the changes of the state. Returns true if the rules may change.
+    pub(super) async fn update(&mut self, state_update: &StateUpdate) -> bool {
+        let mut has_changed = state_update
+            .changes_under(CLASSES_PREFIX)
+            .is_none_or(|mut changes| changes.next().is_some());
+        has_changed |= !self
+            .classes
+            .update(state_update, foreign_class)
+            .await
+            .is_empty();
+        has_changed |= !self
+            .proxies
+            .update(state_update, proxy_addresses)
+            .await
+            .is_empty();
+        has_changed |= !self
+            .exposed
+            .update(state_update, exposed_service)
+            .await
+            .is_empty();
+        if has_changed {
+            let current = self.stand_in(&state_update.view);
+            has_changed = current != self.current;
+            self.current = current;
+        }
+        let exposed = &self.current.exposed;
+        let may_be_exposed = |slice: ObjectKey| {
+            let next = exposed.range(ObjectKey::new(&slice.namespace, "")..).next();
+            next.is_some_and(|service| service.namespace == slice.namespace)
+        };
+        has_changed
+            || state_update
+                .changes_under(SLICES_PREFIX)
+                .is_none_or(|changes| {
+                    changes
+                        .filter_map(|(key, _)| Some(split_key(key)?.1))
+                        .any(may_be_exposed)
+                })
+    }
+
+    fn stand_in(&self, view: &View) -> StandIn {
+        let is_served = |class: &&String| {
+            let spec = IngressSpec {
+                ingress_class_name: Some((*class).clone()),
+                ..IngressSpec::default()
+            };
+            is_served_in(
+                view,
+                &Ingress {
+                    spec: Some(spec),
+                    ..Ingress::default()
+                },
+            )
+        };
+        let classes: BTreeSet<&String> = self.classes.by_key.values().collect();
+        let mut controllers = Vec::new();
+        for controller in classes
+            .into_iter()
+            .filter(is_served)
+            .filter_map(|it| Controller::named_in(it))
+        {
+            if !controllers.contains(&controller) {
+                controllers.push(controller);
+            }
+        }
+        if controllers.is_empty() {
+            return StandIn::default();
+        }
+        StandIn {
+            controllers,
+            proxies: Arc::new(self.proxies.by_key.values().flatten().copied().collect()),
+            exposed: self.exposed.by_key.keys().cloned().collect(),
+            exposed_ports: BTreeMap::new(),
+        }
+    }
+}
+
+fn foreign_class(ingress: &[u8]) -> Option<String> {
+    let ingress: Ingress = serde_json::from_slice(ingress).ok()?;
+    let class = class_of(&ingress)?;
+    Controller::named_in(class).map(|_| class.to_owned())
+}
+
+fn proxy_addresses(node: &[u8]) -> Option<Vec<IpAddr>> {
+    let Node { metadata, spec, .. } = serde_json::from_slice(node).ok()?;
+    let spec = spec.filter(|_| serves_ingresses(&metadata) || serves_own_addresses(&metadata))?;
+    let ranges = spec.pod_cidr.iter().chain(spec.pod_cidrs.iter().flatten());
+    Some(
+        ranges
+            .filter_map(|range| range.parse().ok())
+            .map(gateway)
+            .collect(),
+    )
+}
+
+fn exposed_service(service: &[u8]) -> Option<()> {
+    let spec = serde_json::from_slice::<Service>(service).ok()?.spec?;
+    let is_exposed = is_load_balancer(&spec)
+        || spec.external_ips.iter().flatten().next().is_some()
+        || spec
+            .ports
+            .iter()
+            .flatten()
+            .any(|port| port.node_port.is_some_and(|it| it != 0));
+    is_exposed.then_some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_cluster::replica::Replica;
+    use kagero_cluster::testing::store::{published, write};
+    use kagero_env::worker_threads::WorkerThreads;
+    use kagero_raft::{PeerId, Role};
+    use kagero_resource::cache::ingresses::SERVES_INGRESS;
+    use kagero_resource::cache::nodes::INCARNATION;
+    use kagero_store::Store;
+    use serde_json::{Value, json};
+    use tokio::sync::watch;
+
+    use super::super::pod_policies::{Cluster, pod_policies};
+    use super::*;
+
+    /// The TCP ports of a pod that `rule` opens to the proxies, beside these objects and an Ingress of `class`.
+    async fn open_ports(class: &str, rule: Value, objects: &[(&str, Value)]) -> Vec<(u16, u16)> {
+        let node = |range: &str, serving: &str| json!({"metadata": {"annotations": {INCARNATION: "1", SERVES_INGRESS: serving}}, "spec": {"podCIDR": range}});
+        let always = [
+            ("nodes//proxy", node("10.42.2.0/24", "1")),
+            ("nodes//other", node("10.42.3.0/24", "0")),
+            (
+                "ingresses.networking.k8s.io/a/web",
+                json!({"spec": {"ingressClassName": class}}),
+            ),
+        ];
+        let mut store = Store::new();
+        for (key, object) in always.iter().chain(objects) {
+            write(&mut store, key, Some(&object.to_string()));
+        }
+        let (_sender, views) = watch::channel(Some(published(&store, PeerId(1), Role::Leader)));
+        let update = Replica::new(views, WorkerThreads::none())
+            .next()
+            .await
+            .unwrap();
+        let mut sources = StandInSources::new();
+        sources.update(&update).await;
+        sources.current.read_exposed_ports(&update.view, |_| true);
+        let policy =
+            json!({"spec": {"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [rule]}});
+        let pod = json!({"spec": {"nodeName": "n1"}, "status": {"podIP": "10.42.1.2"}});
+        let policies = pod_policies(&Cluster {
+            policies: vec![(ObjectKey::new("a", "p"), policy.to_string().into())],
+            pods: vec![(
+                ObjectKey::new("a", "web"),
+                Arc::new(serde_json::from_value(pod).unwrap()),
+            )],
+            namespaces: Vec::new(),
+            nodes: ["n1".to_owned()].into(),
+            stand_in: sources.current,
+            process_memory_bytes: 1 << 30,
+        });
+        let proxies = Peers::Pods(Arc::new([IpAddr::from([10, 42, 2, 1])].into()));
+        let rules = policies.values().flat_map(|it| it.ingress.iter().flatten());
+        let ports = rules
+            .filter(|rule| rule.peers == proxies)
+            .flat_map(|rule| &rule.ports);
+        ports.map(|range| (range.first, range.last)).collect()
+    }
+
+    fn in_namespace(name: &str) -> Value {
+        json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}})
+    }
+
+    #[actix::test]
+    async fn only_a_peer_that_selects_the_absent_controller_admits_the_proxies() {
+        let pods = |name: &str| json!({"matchLabels": {"app.kubernetes.io/name": name}});
+        let anywhere = |name| json!({"namespaceSelector": {}, "podSelector": pods(name)});
+        let except = |name: &str| json!({"namespaceSelector": {"matchExpressions": [{"key": "name", "operator": "NotIn", "values": [name]}]}});
+        for (class, peer, is_admitted) in [
+            ("nginx", in_namespace("ingress-nginx"), true),
+            ("nginx", anywhere("ingress-nginx"), true),
+            ("nginx", anywhere("prometheus"), false),
+            ("nginx", in_namespace("kube-system"), false),
+            ("nginx", json!({"podSelector": {}}), false),
+            ("nginx", json!({"ipBlock": {"cidr": "192.0.2.0/24"}}), false),
+            ("kagero", in_namespace("ingress-nginx"), false),
+            ("traefik", in_namespace("ingress-nginx"), false),
+            ("traefik", in_namespace("kube-system"), true),
+            ("traefik", except("a"), true),
+            ("traefik", except("traefik"), false),
+        ] {
+            let ports = json!([{"port": 80}, {"port": 53, "protocol": "UDP"}]);
+            let open = open_ports(class, json!({"from": [peer], "ports": ports}), &[]).await;
+            assert_eq!(
+                open,
+                Vec::from_iter(is_admitted.then_some((80, 80))),
+                "{class} {peer}"
+            );
+        }
+        let installed = [(
+            "ingressclasses.networking.k8s.io//nginx",
+            json!({"spec": {"controller": "k8s.io/ingress-nginx"}}),
+        )];
+        let rule = json!({"from": [in_namespace("ingress-nginx")]});
+        assert_eq!(open_ports("nginx", rule, &installed).await, []);
+    }
+
+    #[actix::test]
+    async fn a_port_that_nodes_forward_to_stays_closed() {
+        let slice = json!({
+            "metadata": {"labels": {SERVICE_NAME_LABEL: "ssh"}}, "addressType": "IPv4",
+            "endpoints": [{"addresses": ["10.42.1.2"]}], "ports": [{"port": 22}, {"port": 23}, {"port": 65_535}],
+        });
+        let around = [(0, 21), (24, 65_534)];
+        for (spec, expected) in [
+            (json!({"ports": [{"port": 22}]}), &[(0, 65_535)][..]),
+            (
+                json!({"ports": [{"port": 22, "nodePort": 30_022}]}),
+                &around,
+            ),
+            (json!({"type": "LoadBalancer"}), &around),
+            (json!({"externalIPs": ["192.0.2.1"]}), &around),
+        ] {
+            let objects = [
+                ("services/b/ssh", json!({"spec": spec})),
+                ("endpointslices.discovery.k8s.io/b/ssh-1", slice.clone()),
+            ];
+            let rule = json!({"from": [in_namespace("ingress-nginx")]});
+            assert_eq!(
+                open_ports("nginx", rule, &objects).await,
+                expected,
+                "{spec}"
+            );
+        }
+    }
+}
