@@ -157,16 +157,19 @@ impl Run {
         self.node_labels.iter().cloned().collect()
     }
 
-    /// The node's labels, with the machine's zone and region if the cloud provides them. A worker (a node that joins
-    /// with a token) does not get these two labels, because it may have only the labels that its token allows.
-    fn labels_with_topology(&self, machine_id: Option<&str>) -> BTreeMap<String, String> {
-        let is_worker = self.token_file().is_some();
-        let topology = machine_id
-            .filter(|_| !is_worker)
-            .and_then(cloud::topology_labels);
-        let topology = topology.into_iter().flatten();
-        let topology = topology.map(|(key, value)| (key.to_owned(), value));
-        topology.chain(self.labels()).collect()
+    /// The node's labels, with the machine's zone, region and size if the cloud provides them. A worker (a node that
+    /// joins with a token) does not get these three, because it may have only the labels that its token allows.
+    fn labels_with_cloud(
+        &self,
+        machine_id: Option<&str>,
+        size: Option<&str>,
+    ) -> BTreeMap<String, String> {
+        let topology = machine_id.and_then(cloud::topology_labels);
+        let of_cloud = topology.into_iter().flatten();
+        let of_cloud = of_cloud.chain(size.and_then(cloud::size_label));
+        let of_cloud = of_cloud.filter(|_| self.token_file().is_none());
+        let of_cloud = of_cloud.map(|(key, value)| (key.to_owned(), value));
+        of_cloud.chain(self.labels()).collect()
     }
 
     /// Checks that the options fit together.
@@ -232,7 +235,12 @@ impl Run {
         directory_or_default(self.data_dir.as_ref(), real_env::DATA_DIR, name).context("--data-dir")
     }
 
-    fn node_options(&self, name: String, machine_id: Option<String>) -> anyhow::Result<Options> {
+    fn node_options(
+        &self,
+        name: String,
+        machine_id: Option<String>,
+        size: Option<&str>,
+    ) -> anyhow::Result<Options> {
         let capacity = machine::Capacity::read()?;
         let memory = capacity.memory_bytes;
         let process_memory = machine::process_memory_bytes(memory);
@@ -256,7 +264,7 @@ impl Run {
             voters: self.voters,
             may_vote: self.voter == VoterChoice::Auto && self.token_file().is_none(),
             init: self.init,
-            labels: self.labels_with_topology(machine_id.as_deref()),
+            labels: self.labels_with_cloud(machine_id.as_deref(), size),
             machine_id: machine_id.unwrap_or_else(|| machine::machine_id(&name)),
             boot_id: self.boot_id.clone().unwrap_or_else(machine::boot_id),
             cpu_millis: allocatable("--reserved-cpu", capacity.cpu_millis, self.reserved_cpu)?,

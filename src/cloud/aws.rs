@@ -73,6 +73,7 @@ struct Identity {
     instance_id: String,
     region: String,
     availability_zone: String,
+    instance_type: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -258,6 +259,7 @@ impl Aws {
                             instance_id: String::new(),
                             region: String::new(),
                             availability_zone: String::new(),
+                            instance_type: None,
                         },
                         clock,
                         session_token: RefCell::new(session_token),
@@ -528,6 +530,10 @@ impl Cloud for Aws {
         let (user, password) =
             login.ok_or_else(|| CloudError("ECR's answer has no login".to_owned()))?;
         Ok(Some((user.to_owned(), password.to_owned())))
+    }
+
+    fn instance_type(&self) -> Option<&str> {
+        self.identity.instance_type.as_deref()
     }
 
     async fn public_addresses(&self) -> Result<Option<Vec<IpAddr>>, CloudError> {

@@ -68,6 +68,7 @@ struct MachineMetadata {
     resource_group_name: String,
     #[serde(default)]
     az_environment: String,
+    vm_size: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -316,6 +317,10 @@ impl Cloud for Azure {
             .await?;
         let TokenExchange { refresh_token } = answer.ok_or_error()?.json()?;
         Ok(Some((USER.to_owned(), refresh_token)))
+    }
+
+    fn instance_type(&self) -> Option<&str> {
+        self.identity.vm_size.as_deref()
     }
 
     async fn public_addresses(&self) -> Result<Option<Vec<IpAddr>>, CloudError> {

@@ -162,6 +162,8 @@ pub struct Gcp {
     project: String,
     zone: String,
     name: String,
+    /// `projects/NUMBER/machineTypes/TYPE`.
+    machine_type: Option<String>,
     /// Takes the place of the machine's service account.
     key: Option<key::Key>,
     /// How long before a preemption the notice comes.
@@ -177,12 +179,14 @@ pub struct Gcp {
 impl Gcp {
     /// Creates the client, and reads this machine's identity from the metadata server.
     pub async fn connect(web: Web, urls: Urls) -> Result<Self, CloudError> {
-        let read = async |path: &str| read_metadata(&web, &urls, Call::GcpIdentity, path).await;
+        let call = Call::GcpIdentity;
+        let read = async |path: &str| read_metadata(&web, &urls, call, path).await;
         let zone = read("instance/zone").await?;
         Ok(Self {
             project: read("project/project-id").await?,
             zone: last_segment(&zone).to_owned(),
             name: read("instance/name").await?,
+            machine_type: find_metadata(&web, &urls, call, "instance/machine-type").await?,
             notice_duration: notice_duration(&web, &urls).await?,
             key: None,
             preempted_at: Cell::new(None),
@@ -410,6 +414,10 @@ impl Cloud for Gcp {
             return Ok(None);
         }
         Ok(Some(("oauth2accesstoken".to_owned(), self.token().await?)))
+    }
+
+    fn instance_type(&self) -> Option<&str> {
+        self.machine_type.as_deref().map(last_segment)
     }
 
     async fn public_addresses(&self) -> Result<Option<Vec<IpAddr>>, CloudError> {

@@ -121,6 +121,11 @@ pub trait Cloud {
     async fn registry_login(&self, _host: &str) -> Result<Option<RegistryLogin>, CloudError> {
         Ok(None)
     }
+    /// This machine's size, such as `t3.small`, if the cloud has named it.
+    #[doc(hidden)]
+    fn instance_type(&self) -> Option<&str> {
+        None
+    }
     /// The public addresses that the cloud translates to this machine's own. `None` if this cloud never tells.
     async fn public_addresses(&self) -> Result<Option<Vec<IpAddr>>, CloudError> {
         Ok(None)

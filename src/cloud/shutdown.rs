@@ -80,6 +80,10 @@ impl Cloud for WithShutdownNotices {
         self.cloud.registry_login(host).await
     }
 
+    fn instance_type(&self) -> Option<&str> {
+        self.cloud.instance_type()
+    }
+
     async fn public_addresses(&self) -> Result<Option<Vec<IpAddr>>, CloudError> {
         self.cloud.public_addresses().await
     }

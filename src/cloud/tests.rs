@@ -545,3 +545,13 @@ async fn each_cloud_names_the_public_address() {
     let several = super::parse_addresses(["[2001:db8::1]", "203.0.113.7", "203.0.113.1"]);
     assert_eq!(format!("{several:?}"), "Ok([203.0.113.7, 2001:db8::1])");
 }
+
+#[tokio::test]
+async fn each_cloud_names_the_instance_type() {
+    for (provider, size) in PROVIDERS
+        .into_iter()
+        .zip(["Standard_B2s", "t3.small", "e2-small"])
+    {
+        assert_eq!(connect(provider).await.0.instance_type(), Some(size));
+    }
+}

@@ -114,7 +114,7 @@ settings! {
         /// Container runtime. `auto` selects `kagero` if supported, otherwise `docker`; it never selects `process`, which gives
         /// pods access to the host
         runtime: Option<RuntimeChoice>, Node, Both = one("RUNTIME", choices::runtime_or_none(), "auto").not_for_tenants();
-        /// Labels of the Node object, beside the standard ones. On AWS and Google Cloud these include zone and region
+        /// Labels of the Node object, beside the standard ones. In a cloud these include the instance type, and on AWS and Google Cloud zone and region
         node_labels: Vec<(String, String)>, Machine, Workers = list("KEY=VALUE,…", values::label);
         /// Maximum number of pods on this node
         max_pods: u64, Node, Workers = one("N", u64::from_str, "110");

@@ -140,9 +140,21 @@ pub(super) fn topology_labels(machine_id: &str) -> Option<[(&'static str, String
     })
 }
 
+/// The label with a machine's size, unless no label can hold that.
+pub(super) fn size_label(size: &str) -> Option<(&'static str, String)> {
+    let is_valid = !size.is_empty() && names::label_value_error(size).is_none();
+    is_valid.then(|| ("node.kubernetes.io/instance-type", size.to_owned()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_size_that_no_label_can_hold_is_left_out() {
+        let has_label = ["Standard_B2s", "", "<html>"].map(|size| size_label(size).is_some());
+        assert_eq!(has_label, [true, false, false]);
+    }
 
     #[test]
     fn the_zone_is_read_from_the_machine_id() {

@@ -58,7 +58,9 @@ impl Preview {
         }
         self.options.open_receivers().map_err(anyhow::Error::msg)?;
         self.options.open_dns_hook().map_err(anyhow::Error::msg)?;
-        self.options.node_options(self.name.clone(), None).map(drop)
+        self.options
+            .node_options(self.name.clone(), None, None)
+            .map(drop)
     }
 
     /// Reads the folder of `--manifests`, or fetches and parses its repository. Opens the sealed Secrets.

@@ -162,7 +162,8 @@ impl Run {
             ),
             None => None,
         };
-        let mut options = self.node_options(name, metadata.machine_id.clone())?;
+        let mut options =
+            self.node_options(name, metadata.machine_id.clone(), env.cloud.instance_type())?;
         (options.manifests, options.node_ips) = (input.manifests, node_ips);
         info!(name = %options.name, runtime = env.runtime.name(), "starting");
         let mut stop_signals = signals::StopSignals::listen()?;

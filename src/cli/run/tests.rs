@@ -258,13 +258,17 @@ fn node_options_are_taken_from_the_arguments() {
         parse("--init --voter never --node-labels zone=a,disk= --max-pods 7 --machine-id m");
     let options = arguments
         .unwrap()
-        .node_options("n1".into(), Some("m".into()));
+        .node_options("n1".into(), Some("m".into()), Some("t3.small"));
     let options = options.unwrap();
     assert_eq!(options.name, "n1");
     assert!(!options.may_vote && options.init);
     assert_eq!(options.seeds, ["127.0.0.1:7443"]);
     assert_eq!(options.labels["zone"], "a");
     assert_eq!(options.labels["disk"], "");
+    assert_eq!(
+        options.labels["node.kubernetes.io/instance-type"],
+        "t3.small"
+    );
     assert_eq!((options.pods_max, options.machine_id.as_str()), (7, "m"));
     assert!(options.cpu_millis > 0 && options.memory_bytes > 0);
 }
@@ -282,7 +286,7 @@ fn snapshots_and_manifests_must_exist_at_the_start() {
     assert!(problem.contains("--manifests /nowhere"), "{problem}");
     let arguments = parse("--init --manifests deploy/manifests --snapshot-interval 5m").unwrap();
     assert!(!arguments.read_startup_input().unwrap().manifests.is_empty());
-    let options = arguments.node_options("n1".into(), None).unwrap();
+    let options = arguments.node_options("n1".into(), None, None).unwrap();
     assert_eq!(options.snapshot_interval, Duration::from_secs(300));
 }
 
@@ -291,7 +295,7 @@ fn the_state_quota_comes_from_the_flag_or_has_a_default() {
     let quota = |flags: &str| {
         let arguments = parse(&format!("--init {flags}")).unwrap();
         arguments
-            .node_options("n1".into(), None)
+            .node_options("n1".into(), None, None)
             .unwrap()
             .state_quota
     };
@@ -311,7 +315,7 @@ fn the_image_quota_has_no_default() {
 fn reserving_all_cpu_is_refused() {
     let arguments = parse("--init --reserved-cpu 100000").unwrap();
     let error = arguments
-        .node_options("n1".into(), None)
+        .node_options("n1".into(), None, None)
         .unwrap_err()
         .to_string();
     assert!(error.contains("--reserved-cpu"), "{error}");

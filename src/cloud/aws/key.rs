@@ -33,6 +33,7 @@ impl Aws {
                 instance_id: String::new(),
                 region: variables.required("AWS_REGION")?,
                 availability_zone: String::new(),
+                instance_type: None,
             },
             clock,
             session_token: RefCell::default(),

@@ -35,6 +35,7 @@ impl Azure {
             subscription_id: variables.required("AZURE_SUBSCRIPTION_ID")?,
             resource_group_name: variables.required("AZURE_RESOURCE_GROUP")?,
             az_environment: String::new(),
+            vm_size: None,
         };
         let urls = Urls {
             metadata: String::new(),

@@ -82,6 +82,10 @@ impl Cloud for LateCloud {
         self.cloud().registry_login(host).await
     }
 
+    fn instance_type(&self) -> Option<&str> {
+        self.cloud().instance_type()
+    }
+
     async fn public_addresses(&self) -> Result<Option<Vec<IpAddr>>, CloudError> {
         // `NoCloud` would say that there is no use in asking again.
         let unconnected = || CloudError("its metadata service has not answered yet".to_owned());

@@ -60,6 +60,7 @@ impl Gcp {
             project: file.project_id.clone(),
             zone: String::new(),
             name: String::new(),
+            machine_type: None,
             key: Some(Key { file, pair, clock }),
             notice_duration: PREEMPTION_NOTICE,
             preempted_at: Cell::new(None),

@@ -50,6 +50,7 @@ class Gcp:
     def id(self) -> str:
         self.login("")
         assert self.metadata("attributes/kagero-notice-seconds") == "120"
+        assert self.metadata("machine-type").endswith("/e2-small")
         zone = self.metadata("zone").split("/")[-1]
         return f"gce://{_metadata.get_project_id(Request())}/{zone}/{self.metadata('name')}"
 

@@ -35,7 +35,7 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
     let body = match path.trim_start_matches("/latest/") {
         "dynamic/instance-identity/document" => Some(
             json!({"instanceId": format!("i-{caller}"), "region": "eu-west-1", "availabilityZone": "eu-west-1a",
-                "architecture": "x86_64"})
+                "architecture": "x86_64", "instanceType": "t3.small"})
             .to_string(),
         ),
         "meta-data/spot/instance-action" => state.deliver_notice(caller).map(|deadline| {

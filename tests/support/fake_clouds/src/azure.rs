@@ -37,7 +37,7 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
     match (request.method().as_str(), request.uri().path()) {
         ("GET", "/metadata/instance/compute") if is_version("2021-02-01") => json_response(json!({
             "name": caller, "subscriptionId": "s1", "resourceGroupName": "rg", "azEnvironment": "AzurePublicCloud",
-            "resourceId": machine_id(state, caller),
+            "resourceId": machine_id(state, caller), "vmSize": "Standard_B2s",
         })),
         ("GET", "/metadata/loadbalancer") if is_version("2020-10-01") => {
             let Some(address) = &state.public_address else {

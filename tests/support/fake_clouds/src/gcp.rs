@@ -30,6 +30,7 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
         "instance/network-interfaces/0/access-configs/0/external-ip" => {
             state.public_address.clone().unwrap_or_default()
         }
+        "instance/machine-type" => "projects/7/machineTypes/e2-small".to_owned(),
         "instance/name" => caller.to_owned(),
         "instance/preempted" if state.deliver_notice(caller).is_some() => "TRUE".to_owned(),
         "instance/preempted" => "FALSE".to_owned(),
