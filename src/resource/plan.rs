@@ -50,6 +50,7 @@ mod host_places;
 pub mod kind_limits;
 mod managed_fields;
 mod namespace;
+mod node_resources;
 mod patch;
 mod pod_range;
 mod policies;
@@ -78,6 +79,8 @@ pub use allocation::{SERVICE_RANGE, first_service_address};
 pub use batch::Batch;
 pub use definitions::CLEANUP_FINALIZER;
 pub use delete::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
+#[doc(hidden)]
+pub use service_endpoints::ENDPOINTS_WRITER;
 pub use subresources::scale_of;
 pub use webhooks::may_need_webhooks;
 

@@ -15,8 +15,9 @@ use k8s_openapi::api::core::v1::{
 };
 use kagero_resource::cache::pods::{is_ready, is_terminating};
 use kagero_resource::cache::{Cached, Change};
+use kagero_resource::plan::ENDPOINTS_WRITER as WRITER;
 use kagero_resource::request::time;
-use kagero_resource::{Cache, ObjectKey, ResourceName, Writer};
+use kagero_resource::{Cache, ObjectKey, ResourceName};
 use rand::RngCore;
 use serde_json::json;
 
@@ -26,9 +27,6 @@ use super::{
 use crate::patches::version_precondition;
 use crate::{Controller, Outcome, ReconcileError};
 
-const WRITER: Writer = Writer {
-    user: "system:kagero:endpoint-controller",
-};
 /// The controller's name. It is also the value of [`MANAGED_BY`].
 const NAME: &str = "endpoint-controller";
 /// The label that tells this controller's Endpoints from those of users.
@@ -96,8 +94,8 @@ impl Controller for WholeEndpoints {
     }
 }
 
-/// Deletes Endpoints that [`WholeEndpoints`] wrote and whose Service is gone. They remain if they were created just
-/// after the Service was removed, or if they have a finalizer.
+/// Deletes Endpoints that [`WholeEndpoints`] wrote and whose Service is gone. They remain if they have a finalizer,
+/// or are a copy.
 #[derive(Debug, Default)]
 pub struct LeftoverEndpoints;
 

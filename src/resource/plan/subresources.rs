@@ -7,21 +7,21 @@ use serde_json::{Value, json};
 
 use super::super::kinds::registry::KindInfo;
 use super::super::request::time;
-use super::super::request::{Plan, PlanInputs, Status, Verb};
+use super::super::request::{PatchType, Plan, PlanInputs, Status, Verb};
 use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
 use super::super::selector;
-use super::super::validate::{Causes, check_non_negative, pod_update};
+use super::super::validate::{self, Causes, check_non_negative, pod_update};
 use super::codec;
 use super::conditions::set_condition;
-use super::decode::{self, ExpectedType, ManagedFieldsSource};
+use super::decode::{self, Decoded, ExpectedType};
 use super::subresource_steps::{
     admit_posted_object, decode_as_kind, decode_body, refuse_new_errors, set_created_reply,
     store_changed_pod,
 };
 use super::update::{bump_generation, check_preconditions, put_or_remove};
 use super::{
-    Context, certificates, create, eviction, managed_fields, patch, resize, status_metadata,
-    status_patch, webhooks,
+    Context, StoredObject, apply, certificates, create, eviction, managed_fields, patch, resize,
+    status_metadata, status_patch, webhooks,
 };
 
 pub(super) fn plan(
@@ -72,11 +72,16 @@ fn plan_status(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Statu
         status_metadata::copy(ctx, &mut object, &patched, current);
         Ok(object)
     })?;
-    if ctx.kind.built_in_kind() == "Pod" && !ctx.request.is_internal() {
-        // The QoS class follows from the spec, so a client cannot change it.
-        copy_field(&mut object["status"], &current["status"], "qosClass");
+    if !ctx.request.is_internal() {
         let mut causes = Causes::default();
-        pod_update::check_addresses(&object, current, &mut causes);
+        match ctx.kind.built_in_kind() {
+            "Pod" => {
+                // The QoS class follows from the spec, so a client cannot change it.
+                copy_field(&mut object["status"], &current["status"], "qosClass");
+                pod_update::check_addresses(&object, current, &mut causes);
+            }
+            kind => validate::status::check(kind, &object, current, &mut causes),
+        }
         if !causes.is_empty() {
             return Err(Status::invalid(ctx.kind, ctx.name()?, &causes));
         }
@@ -86,6 +91,7 @@ fn plan_status(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Statu
     if !ctx.request.is_internal() {
         managed_fields::update(ctx, &mut object, current, decoded.managed_fields, now);
     }
+    super::node_resources::follow_capacity(ctx, &mut object, current);
     let mut plan = status_metadata::check_and_store(ctx, stored, &object, is_conditional, inputs)?;
     plan.reply.warnings.extend(decoded.warnings);
     Ok(plan)
@@ -262,6 +268,9 @@ fn plan_scale(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     // whether the body has a resourceVersion.
     let (mut decoded, is_conditional) = match &ctx.request.verb {
         Verb::Update(body) => (decode::decode(body.clone(), &SCALE, validation)?, None),
+        Verb::Patch(PatchType::Apply, body) => {
+            (apply_scale(ctx, &stored, &current, body, now)?, None)
+        }
         Verb::Patch(patch_type, body) => {
             let patched = patch::apply_patch(
                 SCALE.api_version,
@@ -288,16 +297,18 @@ fn plan_scale(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     })?;
     let mut object = stored.object.clone();
     let desired = json!(decoded.object["spec"]["replicas"].as_i64().unwrap_or(0));
-    match ctx.kind.rules.custom {
-        Some(custom) => {
-            custom.set_replicas(&mut object, desired);
-            refuse_new_errors(ctx, &stored.object, &object)?;
-        }
-        None => object["spec"]["replicas"] = desired,
+    set_replicas(ctx, &mut object, desired);
+    if ctx.kind.rules.custom.is_some() {
+        refuse_new_errors(ctx, &stored.object, &object)?;
     }
     bump_generation(ctx, &mut object, &stored.object);
-    let owners = ManagedFieldsSource::Absent;
-    managed_fields::update(ctx, &mut object, &stored.object, owners, now);
+    managed_fields::update(
+        ctx,
+        &mut object,
+        &stored.object,
+        decoded.managed_fields,
+        now,
+    );
     let mut plan = ctx.plan_put(
         stored,
         &object,
@@ -306,6 +317,33 @@ fn plan_scale(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     plan.reply.object = codec::encode(&scale_of(ctx.kind, &object));
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
+}
+
+/// Applies a `Scale` as the configuration of an object that has only the replicas, so that they get the same owners.
+fn apply_scale(
+    ctx: &Context<'_>,
+    stored: &StoredObject,
+    current: &Value,
+    body: &Value,
+    now: Timestamp,
+) -> Result<Decoded, Status> {
+    let mut scale = decode::decode(body.clone(), &SCALE, "Strict")?;
+    let mut config = json!({"metadata": {}});
+    if let Some(replicas) = body["spec"]["replicas"].as_i64() {
+        set_replicas(ctx, &mut config, replicas.into());
+    }
+    let merged = apply::merge_config(ctx, stored, &config, now)?;
+    scale.object["spec"] = scale_of(ctx.kind, &merged.object)["spec"].take();
+    copy_field(&mut scale.object, current, "status");
+    scale.managed_fields = merged.managed_fields;
+    Ok(scale)
+}
+
+fn set_replicas(ctx: &Context<'_>, object: &mut Value, replicas: Value) {
+    match ctx.kind.rules.custom {
+        Some(custom) => custom.set_replicas(object, replicas),
+        None => object["spec"]["replicas"] = replicas,
+    }
 }
 
 /// Binds a pod to a node. A pod that is already bound cannot be bound again.

@@ -447,3 +447,24 @@ fn an_event_is_removed_at_once_with_any_propagation_policy() {
         assert_eq!(cluster.get("events", "e"), None, "{policy}");
     }
 }
+
+#[test]
+fn endpoints_that_the_controller_creates_again_never_outlive_their_service() {
+    for is_service_first in [false, true] {
+        let mut cluster = Cluster::new();
+        let metadata = json!({"name": "s"});
+        let service = json!({"metadata": metadata, "spec": {"ports": [{"port": 80}]}});
+        cluster.create("services", service);
+        let mut creation = post("endpoints", json!({"metadata": metadata}));
+        creation.user = crate::plan::ENDPOINTS_WRITER.user.to_owned();
+        let requests = [&creation, &delete("services", "s", json!({}))];
+        let mut plans = requests.map(|request| cluster.plan(request).unwrap());
+        plans.rotate_left(is_service_first.into());
+        for plan in &plans {
+            cluster.commit(plan);
+        }
+        assert_eq!(cluster.get("endpoints", "s"), None);
+        assert_eq!(cluster.send(&creation).unwrap_err().code, 409);
+        cluster.create("endpoints", json!({"metadata": metadata}));
+    }
+}

@@ -67,3 +67,32 @@ fn a_client_cannot_prevent_a_node_from_registering() {
     registration.user = REGISTRAR.to_owned();
     cluster.send(&registration).unwrap();
 }
+
+#[test]
+fn an_extended_resource_in_the_capacity_of_a_registered_node_is_allocatable() {
+    let mut cluster = Cluster::new();
+    let status = json!({"capacity": {"cpu": "2"}, "allocatable": {"cpu": "1"}});
+    for (name, user) in [("own", REGISTRAR), ("other", "ann")] {
+        let metadata = json!({"name": name, "annotations": {INCARNATION: "01"}});
+        let mut request = post("nodes", json!({"metadata": metadata, "status": status}));
+        request.user = user.to_owned();
+        cluster.send(&request).unwrap();
+    }
+    let seats = |amount: Option<&str>| json!({"a.io/seat": amount, "cpu": "3"});
+    let both = json!({"capacity": seats(Some("9")), "allocatable": {"a.io/seat": "8"}});
+    for (node, change, expected) in [
+        ("other", json!({"capacity": seats(Some("2"))}), None),
+        ("own", json!({"capacity": seats(Some("2"))}), Some("2")),
+        ("own", json!({"capacity": seats(Some("5"))}), Some("5")),
+        ("own", both, Some("8")),
+        ("own", json!({"capacity": {"pods": "7"}}), Some("8")),
+        ("own", json!({"capacity": seats(None)}), None),
+        ("own", json!({"allocatable": {"a.io/seat": "1"}}), Some("1")),
+    ] {
+        let path = format!("{node}/status");
+        let node = cluster.patched("nodes", &path, json!({"status": change}));
+        let allocatable = &node["status"]["allocatable"];
+        assert_eq!(allocatable["a.io/seat"].as_str(), expected, "{change}");
+        assert_eq!(allocatable["cpu"], "1");
+    }
+}
