@@ -26,6 +26,8 @@ pub use links::{LinkedPort, ServiceLink, ServiceLinks};
 pub use machine_resources::{MEASURE_INTERVAL, Measurement, PodDiskUse, Resource, Supply};
 pub use maps::{Data, DataByName, Pair, TOKENS};
 pub use node::{Agent, DefinitionRoom, Leases, NodeCounts};
+#[doc(hidden)]
+pub use node::{VolumeLinks, VolumePlace};
 pub use operation::*;
 pub use render::NodeInfo;
 pub use resolver::{CLUSTER_DOMAIN, Resolver, ResolverSource};

@@ -113,8 +113,9 @@ impl From<Secret> for Data {
     }
 }
 
-/// The key under which [`Data`] holds a volume's spec.
+/// The keys under which [`Data`] holds a volume's spec and its name.
 const VOLUME_SPEC: &str = "spec";
+const VOLUME_NAME: &str = "name";
 
 impl From<PersistentVolume> for Data {
     fn from(volume: PersistentVolume) -> Self {
@@ -122,6 +123,9 @@ impl From<PersistentVolume> for Data {
         let mut pairs = vec![(VOLUME_SPEC.to_owned(), spec, false)];
         if let Some(lease) = annotation(&volume.metadata, LEASE) {
             pairs.push((LEASE.to_owned(), lease.into(), false));
+        }
+        if let Some(name) = volume.metadata.name {
+            pairs.push((VOLUME_NAME.to_owned(), name.into(), false));
         }
         Self::new(pairs)
     }
@@ -145,6 +149,11 @@ impl Data {
     /// The lease of the PersistentVolume from which this data was created.
     pub(super) fn volume_lease(&self) -> Option<VolumeLease> {
         VolumeLease::parse(self.get(LEASE)?.value)
+    }
+
+    /// The name of that PersistentVolume. A leader of c41cf81e sends none.
+    pub(super) fn volume_name(&self) -> Option<&str> {
+        str::from_utf8(self.get(VOLUME_NAME)?.value).ok()
     }
 
     /// Decodes the spec of the PersistentVolume from which this data was created.

@@ -15,10 +15,12 @@ mod devices;
 mod drivers;
 mod fences;
 mod halt;
+mod kubelet_folder;
 mod pressure;
 mod rounds;
 
 pub use definitions::DefinitionRoom;
+pub use kubelet_folder::{VolumeLinks, VolumePlace};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -19,6 +19,7 @@ mod devices;
 mod endings;
 mod fence;
 mod halt;
+mod kubelet_folder;
 mod limits;
 mod machine_resources;
 mod restart_rules;

@@ -11,6 +11,9 @@ use kagero_resource::{Cache, ObjectKey};
 /// The folder in which drivers announce their sockets. Its parent is what manifests call the kubelet's directory.
 const REGISTRY: &str = "plugins_registry";
 
+/// Where a kubelet has a folder for each pod, with its volumes.
+pub const PODS_FOLDER: &str = "/var/lib/kubelet/pods";
+
 /// Whether a kubelet makes this folder, so that drivers' manifests count on it.
 pub fn is_kubelet_folder(path: &str) -> bool {
     let rest = path.trim_end_matches('/').strip_prefix("/var/lib/kubelet");

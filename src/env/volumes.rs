@@ -11,6 +11,7 @@ mod files;
 mod folder;
 mod host_contents;
 mod host_path;
+mod kubelet_folder;
 #[cfg(any(test, feature = "testing"))]
 mod memory_disk;
 pub mod message;
@@ -29,6 +30,7 @@ use std::{fs, io};
 
 use kagero_agent::bounds::PATH_BYTES_MAX;
 use kagero_agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeContent};
+use kagero_csi::volumes::PODS_FOLDER;
 pub use kagero_io::task::run_blocking;
 use rustix::fs::statvfs;
 use tokio::sync::Semaphore;
@@ -67,6 +69,8 @@ pub struct VolumeStore {
     run_dir: PathBuf,
     /// The data directory, which is on disk.
     data_dir: PathBuf,
+    /// Where other programs look for the pods' volumes.
+    kubelet_dir: PathBuf,
     /// Mode of the directories above the volumes.
     parents_mode: u32,
     /// Whether this process sees the same file system as the container engine. A systemd service often sees a different
@@ -89,6 +93,7 @@ impl VolumeStore {
             run_dir: run_dir.into(),
             host_contents: Arc::new(HostContents::new(&data_dir)),
             data_dir,
+            kubelet_dir: PODS_FOLDER.into(),
             parents_mode: CLOSED_MODE,
             sees_host: false,
             large_write_lock: Arc::default(),
@@ -362,6 +367,10 @@ impl VolumeStore {
 
     fn remove_blocking(&self, uid: &str) -> Result<(), RemoveError> {
         self.host_contents.end_use(uid);
+        // A link that stays harms nobody, but a pod that stays does.
+        if let Err(error) = self.unlink_volumes(uid) {
+            tracing::warn!(uid, %error, "a pod's links stay in {}", self.kubelet_dir.display());
+        }
         for dir in [self.memory_dir(uid), self.disk_dir(uid)] {
             let remove_error = |error| RemoveError::Engine(format!("{}: {error}", dir.display()));
             mounted::unmount_all(&dir.join("volumes")).map_err(remove_error)?;

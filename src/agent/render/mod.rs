@@ -265,7 +265,7 @@ impl<'a> Context<'a> {
     }
 
     /// Where a storage driver mounts the pod's volume with this name; `None` if no driver does.
-    fn driver_folder(&self, volume: &str) -> Option<String> {
+    pub(crate) fn driver_folder(&self, volume: &str) -> Option<String> {
         let folder = self.assignment.secrets.get(DRIVER_FOLDERS)?.get(volume)?;
         Some(String::from_utf8_lossy(folder.value).into_owned())
     }

@@ -177,7 +177,7 @@ fn object_version(cache: &Cache, target: &ReadTarget) -> Option<String> {
 }
 
 /// An object's JSON, if the object exists. For a PersistentVolumeClaim, this is the JSON of the bound volume, with only
-/// the fields that a node needs to mount the volume, and its lease.
+/// the fields that a node needs to mount the volume, its name and its lease.
 fn object_json(cache: &Cache, target: &ReadTarget) -> Option<Bytes> {
     match target {
         ReadTarget::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.1),
@@ -200,6 +200,10 @@ fn object_json(cache: &Cache, target: &ReadTarget) -> Option<Bytes> {
                 spec,
                 ..PersistentVolume::default()
             };
+            volume
+                .metadata
+                .name
+                .clone_from(&stored_volume.metadata.name);
             let lease = annotation(&stored_volume.metadata, LEASE);
             volume.metadata.annotations =
                 lease.map(|lease| [(LEASE.to_owned(), lease.to_owned())].into());

@@ -64,6 +64,7 @@ mod devices;
 mod fair_queue;
 pub mod halt;
 mod known_pods;
+mod kubelet_folder;
 mod leases;
 mod machine_resources;
 mod policies;
@@ -178,6 +179,7 @@ pub struct NodeAgent {
     held_starts: Option<policies::HeldStarts>,
     /// `None` on a node that serves no storage drivers.
     storage: Option<storage::Storage>,
+    kubelet_folder: kubelet_folder::KubeletFolder,
 }
 
 impl NodeAgent {
@@ -222,6 +224,7 @@ impl NodeAgent {
             tokens: Tokens::default(),
             held_starts: None,
             storage: None,
+            kubelet_folder: kubelet_folder::KubeletFolder::default(),
         }
     }
 
@@ -381,10 +384,14 @@ impl NodeAgent {
         // This clock keeps counting while the machine is suspended, because leases expire meanwhile.
         let now = self.clock.since_boot();
         self.open_fence();
-        let may_change_pods = matches!(input, Input::Desired(_));
+        let is_full_set = match &input {
+            Input::Desired(desired) => Some(desired.full),
+            _ => None,
+        };
         let actions = self.agent.step(input, now, self.clock.wall_time());
-        if may_change_pods {
+        if let Some(is_full) = is_full_set {
             self.find_registries();
+            self.follow_folder_readers(is_full, ctx);
         }
         self.save_leases();
         self.update_fence();
@@ -464,7 +471,9 @@ impl NodeAgent {
         // The operation may have waited in the queue for minutes.
         let deadline = self.agent.begin_deadline(&uid, &operation);
         let clock = Rc::clone(&self.clock);
+        let operation = self.after_links(operation);
         let work = async move {
+            let operation = operation.await;
             let name = operation.name();
             let mut limit = limit;
             let operation_future = Box::pin(perform_with_timeout(
