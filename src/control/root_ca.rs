@@ -174,6 +174,7 @@ fn sync_extension_authentication(cache: &Cache, ca_certificates: &str, outcome: 
         "requestheader-client-ca-file": ca_certificates,
         "requestheader-allowed-names": json!([FRONT_PROXY_USER]).to_string(),
         "requestheader-username-headers": json!(["X-Remote-User"]).to_string(),
+        "requestheader-uid-headers": json!(["X-Remote-Uid"]).to_string(),
         "requestheader-group-headers": json!(["X-Remote-Group"]).to_string(),
         "requestheader-extra-headers-prefix": json!(["X-Remote-Extra-"]).to_string(),
     });

@@ -2,6 +2,7 @@
 //!
 //! This crate is internal: only what other crates re-export is promised.
 
+mod abrupt_end;
 #[cfg(feature = "buckets")]
 mod bucket;
 mod causes;
@@ -15,9 +16,10 @@ mod self_signed;
 mod tests;
 mod unverified_tls;
 
+pub use abrupt_end::AbruptEndAllowed;
 #[cfg(feature = "buckets")]
 pub use bucket::BucketConnector;
-pub use causes::is_untrusted_certificate;
+pub use causes::{is_untrusted_certificate, with_tls_limit};
 pub use clients::{Client, client_builder, http1_handshake, http2_builder};
 pub use host::has_only_host_characters;
 pub use proxy::ProxyRule;

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 pub use authorizer::Authorizer;
 pub use revoked::Revoked;
@@ -82,6 +83,19 @@ impl User {
     /// The groups without repetitions. A SubjectAccessReview may list the same group thousands of times.
     fn group_set(&self) -> BTreeSet<&str> {
         self.groups.iter().map(String::as_str).collect()
+    }
+
+    /// The user as a `UserInfo` of `authentication.k8s.io/v1`.
+    #[doc(hidden)]
+    pub fn info(&self) -> Value {
+        let mut info = json!({"username": self.name, "groups": self.groups});
+        if !self.uid.is_empty() {
+            info["uid"] = json!(self.uid);
+        }
+        if !self.extra.is_empty() {
+            info["extra"] = json!(self.extra);
+        }
+        info
     }
 
     /// Whether the user may do everything, as a member of [`MASTERS`] or [`ADMINS`].
@@ -228,13 +242,16 @@ impl Rule {
                 name,
                 ..
             } => {
-                let matches_resource = |pattern: &String| match pattern.split_once('/') {
-                    _ if pattern == "*" => true,
-                    None => subresource.is_empty() && pattern == resource,
-                    Some((_, "")) => false,
-                    Some((rule_resource, rule_subresource)) => {
-                        rule_subresource == subresource
-                            && (rule_resource == "*" || rule_resource == resource)
+                // The rule is not split, because a review may name the subresource in `resource`.
+                let matches_resource = |pattern: &String| {
+                    let names = |whole: &str| {
+                        let rest = pattern.strip_prefix(whole);
+                        rest.and_then(|rest| rest.strip_prefix('/')) == Some(subresource)
+                    };
+                    match subresource {
+                        _ if pattern == "*" => true,
+                        "" => pattern == resource,
+                        _ => names(resource) || names("*"),
                     }
                 };
                 contains_or_wildcard(&self.api_groups, group)

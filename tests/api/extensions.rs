@@ -34,6 +34,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::server::WebPkiClientVerifier;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::broadcast;
 use tokio_rustls::TlsAcceptor;
 
@@ -66,7 +67,7 @@ struct FrogServer {
     behaviour: Cell<Behaviour>,
     frogs: RefCell<BTreeMap<String, Value>>,
     changes: broadcast::Sender<Bytes>,
-    /// The requests so far, each as `USER (GROUPS): METHOD URI`.
+    /// The requests so far, each as `USER+UID (GROUPS): METHOD URI`.
     requests: RefCell<Vec<String>>,
 }
 
@@ -135,7 +136,12 @@ impl FrogServer {
                 .map(|value| value.to_str().unwrap().to_owned())
                 .collect::<Vec<_>>()
         };
-        let user = header_values("requestheader-username-headers").join("+");
+        let user = [
+            "requestheader-username-headers",
+            "requestheader-uid-headers",
+        ]
+        .map(header_values);
+        let user = user.concat().join("+");
         let groups = header_values("requestheader-group-headers").join("+");
         let (method, uri) = (request.method().clone(), request.uri().clone());
         let log_line = format!("{user} ({groups}): {method} {uri}");
@@ -526,4 +532,49 @@ async fn autoscalers_get_metrics_from_extension_servers() {
     );
     let path = "GET /apis/custom.metrics.k8s.io/v1beta1/namespaces/default/services/frogs/leaps";
     assert!(last_request.ends_with(path), "{last_request}");
+}
+
+#[actix_web::test]
+async fn a_server_finds_the_uid_in_the_header_that_it_is_told_to_read() {
+    let (_backend, _admin, api, server) = start_with_frog_server().await;
+    let request = TestRequest::get()
+        .uri(FROGS)
+        .insert_header(("impersonate-user", "ann"))
+        .insert_header(("impersonate-group", "cooks"))
+        .insert_header(("impersonate-uid", "7"));
+    assert_eq!(
+        send_as(&api, "boss", "system:masters", request).await.code,
+        200
+    );
+    let expected = format!("ann+7 (cooks+system:authenticated): GET {FROGS}");
+    assert_eq!(server.requests.borrow().last(), Some(&expected));
+}
+
+#[actix_web::test]
+async fn a_pods_answer_may_end_without_a_notice_of_tls_unless_it_is_cut() {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let (_backend, api) = start().await;
+    let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
+    create(&api, PODS, json!({"metadata": {"name": "p"}, "spec": spec})).await;
+    let (tls, _) = server_tls_config(WebPkiClientVerifier::no_client_auth());
+    let acceptor = TlsAcceptor::from(Arc::new(tls));
+    let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let uri = format!("{PODS}/https:p:{port}/proxy/");
+    for (length, code) in [("", 200), ("Content-Length: 9\r\n", 503)] {
+        let serve = async {
+            let (stream, _) = listener.accept().await.unwrap();
+            let mut stream = acceptor.accept(stream).await.unwrap();
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(stream.read_u8().await.unwrap());
+            }
+            let answer = format!("HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n{length}\r\nhello");
+            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+        };
+        let (answer, ()) = futures::join!(get(&api, &uri), serve);
+        assert_eq!(answer.code, code, "{}", answer.text());
+        assert_eq!(answer.text() == "hello", code == 200);
+    }
 }

@@ -328,8 +328,17 @@ async fn an_access_review_agrees_with_the_real_request() {
     let attributes = json!({"namespace": "default", "verb": "get", "resource": "pods"});
     let review = json!({"spec": {"user": account_user, "resourceAttributes": attributes}});
     let refused = post(&api, other_namespace_uri, &review).await;
-    // Kubernetes answers 422.
-    assert!(matches!(refused.code, 400 | 422), "{}", refused.text());
+    refused.assert_fails(422, "Invalid");
+    for spec in [
+        json!(null),
+        json!({"user": "a"}),
+        json!({"resourceAttributes": {"namespace": "other"}}),
+        json!({"user": "a", "nonResourceAttributes": {}}),
+        json!({"user": "a", "nonResourceAttributes": {}, "resourceAttributes": {"namespace": "other"}}),
+    ] {
+        let refused = post(&api, other_namespace_uri, &json!({ "spec": spec })).await;
+        refused.assert_fails(422, "Invalid");
+    }
 }
 
 #[actix_web::test]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::fixtures::hooks::{
     MUTATING, SLOW_DELAY, VALIDATING, allowed_config_map, config_map_hook, config_map_with_data,
-    open_websocket, register_hooks, start_webhook_server,
+    hook, open_websocket, register_hooks, start_webhook_server,
 };
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -230,4 +230,118 @@ async fn a_policy_cannot_warn_of_a_command_in_a_pod() {
     create(&format!("{group}/validatingadmissionpolicybindings"), spec).await;
     let answer = open_websocket(&api, &format!("{PODS}/p/exec?command=sh")).await;
     assert_eq!((answer.code, answer.header("warning")), (101, ""));
+}
+
+#[actix::test]
+async fn a_webhook_is_called_at_its_clean_path_and_may_redirect_within_its_server() {
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    for (path, expected, failure) in [
+        ("//a//b/", vec!["/a/b"], None),
+        ("", vec!["/"], None),
+        (
+            "/moved-twice",
+            vec!["/moved-twice", "/moved", "/accepted"],
+            None,
+        ),
+        (
+            "/moved-away",
+            vec!["/moved-away"],
+            Some("redirects to another one"),
+        ),
+        (
+            "/circle",
+            vec!["/circle"; 10],
+            Some("stopped after 10 redirects"),
+        ),
+    ] {
+        let webhook = config_map_hook(hooks.client_config(path));
+        register_hooks(&api, VALIDATING, "a", json!([webhook])).await;
+        let uri = format!("{CONFIG_MAPS}?dryRun=All");
+        let answer = post(&api, &uri, &allowed_config_map("m")).await;
+        match failure {
+            None => assert_created(&answer),
+            Some(why) => assert!(answer.text().contains(why), "{}", answer.text()),
+        }
+        assert_eq!(hooks.paths(), expected);
+        hooks.requests.take();
+        delete(&api, &format!("{VALIDATING}/a")).await;
+    }
+}
+
+#[actix::test]
+async fn webhooks_see_the_metadata_that_an_object_has_at_their_turn() {
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    for (uri, path) in [(MUTATING, "/stage-1"), (VALIDATING, "/validate")] {
+        let webhook = hook(hooks.client_config(path), json!(["*"]), "", "configmaps");
+        register_hooks(&api, uri, "a", json!([webhook])).await;
+    }
+    let seen = |field: &str| -> Vec<Value> {
+        let requests = hooks.requests.borrow();
+        requests
+            .iter()
+            .map(|(_, review)| review["request"][field]["metadata"].clone())
+            .collect()
+    };
+    let object = json!({"metadata": {"generateName": "m-", "uid": "own"}, "data": {"mutation-start": "yes"}});
+    let created = post(&api, CONFIG_MAPS, &object).await.json()["metadata"].take();
+    let at_creation = seen("object");
+    for field in ["name", "uid", "creationTimestamp"] {
+        assert!(created[field].is_string(), "{created}");
+        assert_eq!(at_creation[0][field], Value::Null);
+        assert_eq!(at_creation[1][field], created[field]);
+    }
+    hooks.requests.take();
+    let uri = format!("{CONFIG_MAPS}/{}", created["name"].as_str().unwrap());
+    // The mutating webhook undoes this change, so nothing is written.
+    let change = json!({"data": {"mutation-stage-1": null}});
+    let patched = patch(&api, &uri, MERGE_PATCH, &change).await.json();
+    assert_eq!(
+        patched["metadata"]["resourceVersion"],
+        created["resourceVersion"]
+    );
+    let in_update = seen("object");
+    assert_eq!(delete(&api, &uri).await.code, 200);
+    let all = [in_update, seen("oldObject")].concat();
+    let versions: Vec<_> = all.iter().map(|it| &it["resourceVersion"]).collect();
+    assert_eq!(versions, [&created["resourceVersion"]; 6]);
+
+    let naming = config_map_hook(hooks.client_config("/name"));
+    register_hooks(&api, MUTATING, "b", json!([naming])).await;
+    let named = post(&api, CONFIG_MAPS, &object).await;
+    assert_eq!(named.json()["metadata"]["name"], "chosen");
+}
+
+#[actix::test]
+async fn admission_and_signing_requests_get_the_uid_and_extra_of_the_sender() {
+    const GROUP: &str = "certificates.k8s.io";
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    let pem = "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUFBPQotLS0tLUVORCBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0K";
+    let expected = json!({
+        "username": "ann", "uid": "7", "groups": ["system:masters", "system:authenticated"], "extra": {"a/b": ["c"]},
+    });
+    let request_certificate = async || {
+        let spec = json!({"request": pem, "signerName": "example.com/a", "usages": ["client auth"], "uid": "forged"});
+        let request = TestRequest::post()
+            .uri(&format!("/apis/{GROUP}/v1/certificatesigningrequests"))
+            .insert_header(("impersonate-user", "ann"))
+            .insert_header(("impersonate-uid", "7"))
+            .insert_header(("impersonate-group", "system:masters"))
+            .insert_header(("impersonate-extra-a%2Fb", "c"))
+            .set_json(json!({"metadata": {"generateName": "r-"}, "spec": spec}));
+        let answer = send(&api, request).await;
+        assert_created(&answer);
+        for (field, value) in expected.as_object().unwrap() {
+            assert_eq!(&answer.json()["spec"][field], value);
+        }
+    };
+    request_certificate().await;
+    let mut webhook = hook(hooks.client_config("/a"), json!(["CREATE"]), GROUP, "*");
+    let expression = "request.userInfo.uid == '7' && request.userInfo.extra['a/b'] == ['c']";
+    webhook["matchConditions"] = json!([{"name": "a", "expression": expression}]);
+    register_hooks(&api, VALIDATING, "a", json!([webhook])).await;
+    request_certificate().await;
+    assert_eq!(
+        hooks.requests.borrow()[0].1["request"]["userInfo"],
+        expected
+    );
 }

@@ -276,7 +276,8 @@ fn forward_to_host_port(port: u16) -> Exec {
                 writer.write_all(&chunk).await.unwrap();
             }
         };
-        let copy_output = async {
+        // The end of this future closes the output.
+        let copy_output = async move {
             let mut chunk = vec![0; 16 << 10];
             while let Ok(length @ 1..) = reader.read(&mut chunk).await {
                 let chunk = Bytes::copy_from_slice(&chunk[..length]);

@@ -87,14 +87,17 @@ impl Admission {
         self
     }
 
-    fn begin_calls(&self, request: Request) -> Calls {
+    fn begin_calls(&self, mut request: Request) -> Calls {
         let webhooks = self.webhooks.for_flow(&request.queue_name());
-        let answers = Answers::new(self.clock.wall_time(), self.entropy.clone().next_u64());
+        let answers = request.options.webhook_answers.take().unwrap_or_else(|| {
+            let seed = self.entropy.clone().next_u64();
+            Arc::new(Answers::new(self.clock.wall_time(), seed))
+        });
         Calls {
             request: Arc::new(request),
             consistency: Consistency::AtLeast(0),
             deadline: Instant::now() + WEBHOOKS_TIMEOUT,
-            answers: Arc::new(answers),
+            answers,
             reservation: webhooks.memory.empty_reservation(Class::Webhooks),
             webhooks,
         }

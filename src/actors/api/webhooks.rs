@@ -1,7 +1,7 @@
 //! [`Webhooks`] calls servers outside of the control plane, at a URL or behind a Service.
 //!
 //! A webhook that misbehaves harms only the requests that need it. Each call has its own connection and a timeout, the
-//! size of the response is limited, and redirects are not followed.
+//! size of the response is limited, and redirects are followed only within the same server.
 
 use std::cell::Cell;
 use std::io;
@@ -12,16 +12,16 @@ use actix::Recipient;
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, USER_AGENT};
+use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
 use kagero_env::memory::{Class, Memory, Reservation};
 use kagero_env::network::{BoxStream, Network};
 use kagero_env::tls::TlsClient;
 use kagero_env::worker_threads::WorkerThreads;
-use kagero_outbound::http1_handshake;
+use kagero_outbound::{AbruptEndAllowed, http1_handshake};
 use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::{Consistency, GetView};
 use kagero_protocol::streams::OpenStream;
-use kagero_resource::external_calls::{Address, Answer, Question};
+use kagero_resource::external_calls::{Address, Answer, Question, Server};
 use kagero_resource::schema::document;
 use kagero_resource::urls;
 use kagero_trust::{ChainAndKey, certificate_pem, key_pem};
@@ -29,7 +29,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::Value;
 use tokio::sync::{Mutex, SemaphorePermit};
 use tokio::time::timeout;
-use url::Url;
+use url::{Position, Url};
 
 use super::ports::{Backend, into_stream, service_endpoint};
 
@@ -38,6 +38,15 @@ use super::ports::{Backend, into_stream, service_endpoint};
 const RESPONSE_BYTES_MAX: usize = 3 << 20;
 /// The longest head of a response (its status line and headers), in bytes. Thousands of calls may hold this much each.
 const HEAD_BYTES_MAX: usize = 16 << 10;
+/// How many requests a call and its redirects may take, as in Kubernetes.
+const REQUESTS_MAX: usize = 10;
+
+/// A response that is no failure.
+enum Response {
+    Body((Bytes, Reservation)),
+    /// The `Location` at which the same request is to be repeated.
+    Redirect(String),
+}
 
 /// The body of a response, and an empty list.
 pub type ResponseText<'a> = (Bytes, Vec<SemaphorePermit<'a>>);
@@ -129,20 +138,39 @@ impl Webhooks {
         question: &Question,
         body: Bytes,
     ) -> io::Result<(Bytes, Reservation)> {
-        let url = urls::parse(&question.server.url()).map_err(io::Error::other)?;
+        let mut url = urls::parse(&question.server.url()).map_err(io::Error::other)?;
+        // Kubernetes cleans the path too. Go's servers would redirect `//a`, and not know `/a/`.
+        let segments = url.path().split('/').filter(|it| !it.is_empty());
+        let path = segments.collect::<Vec<_>>().join("/");
+        url.set_path(&path);
+        url.set_query(Some(&format!("timeout={}s", question.timeout_seconds)));
+        for _ in 0..REQUESTS_MAX {
+            let location = match self.post(&question.server, &url, body.clone()).await? {
+                Response::Body(body) => return Ok(body),
+                Response::Redirect(location) => location,
+            };
+            let target = urls::join(&url, &location).map_err(io::Error::other)?;
+            // The question may hold a Secret, and only this server is registered for it.
+            if target.origin() != url.origin() {
+                let other = target.origin().ascii_serialization();
+                return Err(io::Error::other(format!(
+                    "the server redirects to another one, {other}; name that in the webhook's clientConfig"
+                )));
+            }
+            url = target;
+        }
+        let why = format!("stopped after {REQUESTS_MAX} redirects");
+        Err(io::Error::other(why))
+    }
+
+    async fn post(&self, server: &Server, url: &Url, body: Bytes) -> io::Result<Response> {
         let host = url.host_str().unwrap_or_default();
-        let host = host.trim_matches(['[', ']']).to_owned();
-        let stream = self.connect(&question.server.address, &url).await?;
-        let network = self.network.clone();
-        let tls = TlsClient::new(network, &question.server.ca_bundle, None, &host)?;
+        let stream = self.connect(&server.address, url).await?;
+        let (network, name) = (self.network.clone(), host.trim_matches(['[', ']']));
+        let tls = TlsClient::new(network, &server.ca_bundle, None, name)?;
         let stream = tls.handshake(stream).await?;
-        let request = hyper::Request::post(format!(
-            "{}?timeout={}s",
-            url.path(),
-            question.timeout_seconds
-        ));
-        let request = request
-            .header(HOST, url.authority())
+        let request = hyper::Request::post(&url[Position::BeforePath..Position::AfterQuery])
+            .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, "kagero-admission")
@@ -157,7 +185,9 @@ impl Webhooks {
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
     ) -> io::Result<Value> {
-        let (text, _reservation) = self.request(stream, request).await?;
+        let Response::Body((text, _reservation)) = self.request(stream, request).await? else {
+            return Err(io::Error::other("the server answered with a redirect"));
+        };
         let is_one_object = false;
         self.parse(text, is_one_object).await
     }
@@ -185,17 +215,24 @@ impl Webhooks {
         &self,
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
-    ) -> io::Result<(Bytes, Reservation)> {
-        let handshake_result = http1_handshake(stream, Some(HEAD_BYTES_MAX)).await;
+    ) -> io::Result<Response> {
+        let handshake_result =
+            http1_handshake(AbruptEndAllowed(stream), Some(HEAD_BYTES_MAX)).await;
         let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
         let response_text = async {
             let response = sender.send_request(request).await;
             let response = response.map_err(io::Error::other)?;
-            if response.status() != hyper::StatusCode::OK {
-                let status = response.status();
-                return Err(io::Error::other(format!("the server answered {status}")));
+            let (head, body) = response.into_parts();
+            let location = head.headers.get(LOCATION).and_then(|it| it.to_str().ok());
+            match (head.status.as_u16(), location) {
+                (200..=206, _) => self.read_body(body).await.map(Response::Body),
+                // The other redirects turn a POST into a GET without the question.
+                (307 | 308, Some(location)) => Ok(Response::Redirect(location.to_owned())),
+                _ => Err(io::Error::other(format!(
+                    "the server answered {}",
+                    head.status
+                ))),
             }
-            self.read_body(response.into_body()).await
         };
         tokio::select! {
             biased;

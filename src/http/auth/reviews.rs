@@ -3,14 +3,13 @@
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
-use k8s_openapi::api::authorization::v1::{
-    NonResourceAttributes, ResourceAttributes, SelfSubjectAccessReviewSpec, SubjectAccessReviewSpec,
-};
+use k8s_openapi::api::authorization::v1::SubjectAccessReviewSpec;
 use kagero_resource::Status;
 use kagero_resource::limits::VALUES_MAX;
 use kagero_resource::rbac::{Access, MASTERS, Policy, Rule, Target, User};
 use kagero_resource::schema::always;
-use serde::de::DeserializeOwned;
+use kagero_resource::validate::Causes;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::tokens;
@@ -39,7 +38,7 @@ pub(crate) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     let context = &call.context;
     let spec = &review["spec"];
     review["status"] = match kind.kind {
-        "SelfSubjectReview" => json!({"userInfo": tokens::user_info(user)}),
+        "SelfSubjectReview" => json!({"userInfo": user.info()}),
         "TokenReview" => tokens::review(context, spec).await?,
         "SelfSubjectRulesReview" => {
             let namespace = spec["namespace"].as_str().unwrap_or_default();
@@ -49,20 +48,19 @@ pub(crate) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
             let policy = context.policy().await?;
             review_rules(&policy, user, namespace)
         }
-        "SelfSubjectAccessReview" => {
-            let spec: SelfSubjectAccessReviewSpec = parse_spec(spec)?;
-            let non_resource = spec.non_resource_attributes.as_ref();
-            let policy = context.policy().await?;
-            review_access(
-                &policy,
-                user,
-                spec.resource_attributes.as_ref(),
-                non_resource,
-            )?
-        }
         _ => {
+            let spec = Option::<SubjectAccessReviewSpec>::deserialize(spec)
+                .map_err(|error| Status::bad_request(format!("spec: {error}")))?
+                .unwrap_or_default();
+            let is_own = kind.kind == "SelfSubjectAccessReview";
+            let mut causes = Causes::default();
+            let named_user = (!is_own).then(|| subject_of(&spec, &mut causes));
+            let access = access_of(&spec, call.path.namespace.as_deref(), &mut causes);
+            let Some(access) = access.filter(|_| causes.is_empty()) else {
+                return Err(Status::invalid_as(kind.group, kind.kind, "", &causes));
+            };
             let policy = context.policy().await?;
-            review_subject_access(&policy, spec, call.path.namespace.as_deref())?
+            review_access(&policy, named_user.as_ref().unwrap_or(user), &access)
         }
     };
     Ok(HttpResponse::build(StatusCode::CREATED)
@@ -70,84 +68,74 @@ pub(crate) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
         .body(call.context.budget.hold_text(always::to_text(&review))?))
 }
 
-fn parse_spec<T: DeserializeOwned>(spec: &Value) -> Result<T, Status> {
-    T::deserialize(spec).map_err(|error| Status::bad_request(format!("spec: {error}")))
-}
-
-/// Returns the status of a `SubjectAccessReview`, or of a `LocalSubjectAccessReview` if `path_namespace` is set.
-fn review_subject_access(
-    policy: &Policy,
-    spec: &Value,
-    path_namespace: Option<&str>,
-) -> Result<Value, Status> {
-    let spec: SubjectAccessReviewSpec = parse_spec(spec)?;
+/// The user that a review asks about.
+fn subject_of(spec: &SubjectAccessReviewSpec, causes: &mut Causes) -> User {
     let user = User {
-        name: spec.user.unwrap_or_default(),
-        uid: spec.uid.unwrap_or_default(),
-        groups: spec.groups.unwrap_or_default(),
-        extra: spec.extra.unwrap_or_default(),
+        name: spec.user.clone().unwrap_or_default(),
+        groups: spec.groups.clone().unwrap_or_default(),
+        ..User::default()
     };
     if user.name.is_empty() && user.groups.is_empty() {
-        let message =
-            "spec.user: Invalid value: \"\": at least one of user or group must be specified";
-        return Err(Status::bad_request(message));
+        let detail = "at least one of user or group must be specified";
+        causes.invalid("spec.user", &json!(""), detail);
     }
-    let resource = spec.resource_attributes;
-    if let Some(path_namespace) = path_namespace {
-        let namespace = resource
-            .as_ref()
-            .and_then(|attributes| attributes.namespace.as_deref());
-        if namespace != Some(path_namespace) {
-            let message = format!(
-                "spec.resourceAttributes.namespace: Invalid value: {:?}: must match metadata.namespace {path_namespace:?}",
-                namespace.unwrap_or_default()
-            );
-            return Err(Status::bad_request(message));
-        }
-    }
-    let non_resource = spec.non_resource_attributes;
-    review_access(policy, &user, resource.as_ref(), non_resource.as_ref())
+    user
 }
 
-/// Decides whether `user` may access a resource or a non-resource URL, and returns the review's status. A master is a
-/// member of the group [`MASTERS`], and may do everything.
-fn review_access(
-    policy: &Policy,
-    user: &User,
-    resource: Option<&ResourceAttributes>,
-    non_resource: Option<&NonResourceAttributes>,
-) -> Result<Value, Status> {
-    fn or_empty(text: Option<&String>) -> &str {
-        text.map(String::as_str).unwrap_or_default()
-    }
-    let access = match (resource, non_resource) {
-        (Some(attributes), None) => Access {
-            verb: or_empty(attributes.verb.as_ref()),
-            target: Target::Resource {
-                group: or_empty(attributes.group.as_ref()),
-                resource: or_empty(attributes.resource.as_ref()),
-                subresource: or_empty(attributes.subresource.as_ref()),
-                namespace: or_empty(attributes.namespace.as_ref()),
-                name: or_empty(attributes.name.as_ref()),
-            },
-        },
-        (None, Some(attributes)) => Access {
-            verb: or_empty(attributes.verb.as_ref()),
-            target: Target::Path(or_empty(attributes.path.as_ref())),
-        },
-        _ => {
-            let message = "spec: exactly one of nonResourceAttributes or resourceAttributes must be specified";
-            return Err(Status::bad_request(message));
+/// The access that a review asks about. A `LocalSubjectAccessReview` must stay in `path_namespace`.
+fn access_of<'a>(
+    spec: &'a SubjectAccessReviewSpec,
+    path_namespace: Option<&str>,
+    causes: &mut Causes,
+) -> Option<Access<'a>> {
+    let text = |text: &'a Option<String>| text.as_deref().unwrap_or_default();
+    match (&spec.resource_attributes, &spec.non_resource_attributes) {
+        (Some(attributes), None) => {
+            let namespace = text(&attributes.namespace);
+            if path_namespace.is_some_and(|it| it != namespace) {
+                let field = "spec.resourceAttributes.namespace";
+                causes.invalid(field, &json!(namespace), "must match metadata.namespace");
+            }
+            Some(Access {
+                verb: text(&attributes.verb),
+                target: Target::Resource {
+                    group: text(&attributes.group),
+                    resource: text(&attributes.resource),
+                    subresource: text(&attributes.subresource),
+                    namespace,
+                    name: text(&attributes.name),
+                },
+            })
         }
-    };
+        (None, Some(attributes)) => {
+            if path_namespace.is_some() {
+                let detail = "disallowed on this kind of request";
+                causes.invalid("spec.nonResourceAttributes", &json!(attributes), detail);
+            }
+            Some(Access {
+                verb: text(&attributes.verb),
+                target: Target::Path(text(&attributes.path)),
+            })
+        }
+        (resource, _) => {
+            let detail =
+                "exactly one of nonResourceAttributes or resourceAttributes must be specified";
+            causes.invalid("spec.resourceAttributes", &json!(resource), detail);
+            None
+        }
+    }
+}
+
+/// The status of a review that asks whether `user` has this access.
+fn review_access(policy: &Policy, user: &User, access: &Access<'_>) -> Value {
     if user.is_superuser() {
         let reason = format!("members of {MASTERS} may do everything");
-        return Ok(json!({"allowed": true, "reason": reason}));
+        return json!({"allowed": true, "reason": reason});
     }
-    Ok(match policy.find_grant(user, &access) {
+    match policy.find_grant(user, access) {
         Some(grant) => json!({"allowed": true, "reason": grant.reason()}),
         None => json!({"allowed": false}),
-    })
+    }
 }
 
 /// Lists the rules that apply to a user in a namespace. The size of the result is limited, because building it blocks

@@ -15,7 +15,6 @@ use kagero_resource::Status;
 use kagero_resource::account_token::{
     Claims, ISSUER, LIFETIME_SECONDS_DEFAULT, TokenParams, common_audiences,
 };
-use kagero_resource::rbac::User;
 use kagero_resource::request::time;
 use kagero_resource::schema::always;
 use kagero_trust::TokenKeys;
@@ -171,7 +170,7 @@ pub(crate) async fn review(context: &Context, spec: &Value) -> Result<Value, Sta
                     Some(token) => token.claims.valid_audiences(&requested_audiences),
                     None => login_audiences(&requested_audiences),
                 };
-                json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
+                json!({"authenticated": true, "user": user.info(), "audiences": audiences})
             }
             Err(reason) => json!({"user": {}, "error": reason}),
         },
@@ -201,16 +200,4 @@ pub(crate) async fn keys(context: web::Data<Context>) -> Answer {
     Ok(HttpResponse::Ok()
         .content_type("application/jwk-set+json")
         .body(key_set.to_string()))
-}
-
-/// Converts a user to the JSON of a `UserInfo` (`authentication.k8s.io/v1`).
-pub(crate) fn user_info(user: &User) -> Value {
-    let mut info = json!({"username": user.name, "groups": user.groups});
-    if !user.uid.is_empty() {
-        info["uid"] = user.uid.clone().into();
-    }
-    if !user.extra.is_empty() {
-        info["extra"] = json!(user.extra);
-    }
-    info
 }

@@ -11,8 +11,8 @@ use kagero_protocol::messages::{Consistency, EVICT_MS_MAX, Evict, Evicted};
 use kagero_protocol::registration::{
     SHUTDOWN_QUERY, announce_shutdown, announce_termination, read_registration,
 };
+use kagero_resource::Status;
 use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
-use kagero_resource::{Request, Status};
 
 use crate::auth::identity::Identity;
 use crate::context::{Context, WriteNeeds};
@@ -49,17 +49,12 @@ pub(crate) async fn evict(
         );
         return Err(Status::new(409, "Conflict", why));
     }
-    let user = Identity::of(request)?.user;
     let announcement = if request.query_string() == SHUTDOWN_QUERY {
         announce_shutdown(&node, &notice)
     } else {
         announce_termination(&node, Some(&notice))
     };
-    let write_request = Request {
-        user: user.name.clone(),
-        groups: user.groups.clone(),
-        ..announcement
-    };
+    let write_request = Identity::of(request)?.sign(announcement, context);
     context
         .submit(write_request, None, &WriteNeeds::default())
         .await?;

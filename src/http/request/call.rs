@@ -69,20 +69,18 @@ impl Call {
 
     /// Builds the request that the actors plan.
     pub(crate) fn build_request(&self, verb: resource::Verb, options: Options) -> Request {
-        let (path, identity) = (&self.path, &self.identity);
-        Request {
+        let path = &self.path;
+        let request = Request {
             resource: path.kind.info().resource_name(),
             namespace: path.namespace.clone(),
             name: path.name.clone(),
             subresource: path.subresource.clone(),
             verb,
-            options: Options {
-                impersonator: identity.impersonator.as_ref().map(|user| user.name.clone()),
-                ..options
-            },
-            user: identity.user.name.clone(),
-            groups: identity.user.groups.clone(),
-        }
+            options,
+            user: String::new(),
+            groups: Vec::new(),
+        };
+        self.identity.sign(request, &self.context)
     }
 
     /// Asks the admission policies and webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of

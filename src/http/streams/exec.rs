@@ -1,7 +1,8 @@
 //! `kubectl exec` and `kubectl attach`: connects a client to a command in a container, or to the container itself.
 //!
 //! The protocol is Kubernetes' `v5.channel.k8s.io`: the first byte of each message is the number of a channel. Before
-//! v5, a client cannot close standard input. Before v4, the exit status is plain text instead of JSON.
+//! v5, a client cannot close standard input. Before v4, the exit status is plain text instead of JSON. Browsers
+//! speak v1 or v4 in base64.
 
 mod by_spdy;
 
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use actix::Recipient;
 use actix_web::HttpResponse;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use futures::future::{FutureExt, select};
 use kagero_api::ports::open_stream_message;
 use kagero_env::exec::{Exec, ExecError, ExecOutput, TerminalSize};
@@ -24,23 +25,24 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use super::channels::{self, Reader, Received, V1_BASE64, V4, V4_BASE64, Writer};
 use super::logs;
 use super::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_required};
-use super::websocket::{Incoming, Reader, Writer};
 use crate::context::ask;
 use crate::objects::read;
 use crate::request::call::Call;
 use crate::request::query::Query;
 
-const PROTOCOLS: [&str; 5] = [
+const PROTOCOLS: [&str; 7] = [
     V5,
     V4,
+    V4_BASE64,
+    V1_BASE64,
     "v3.channel.k8s.io",
     "v2.channel.k8s.io",
     "channel.k8s.io",
 ];
 const V5: &str = "v5.channel.k8s.io";
-const V4: &str = "v4.channel.k8s.io";
 
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
@@ -149,11 +151,10 @@ async fn serve_session(
     stream_opener: &Recipient<OpenStream>,
     open_message: OpenStream,
 ) -> io::Result<()> {
-    let (read, write) = tokio::io::split(stream);
-    let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
+    let (mut reader, mut writer) = channels::split(stream, protocol);
     let should_drain_input = has_piped_stdin(&open_message.target);
     // Clients wait for a first message, which shows that the connection is open.
-    writer.send_on_channel(STDOUT, b"").await?;
+    writer.send(STDOUT, b"").await?;
     let final_status = match ask(stream_opener, open_message).await.flatten() {
         Ok(Exec {
             stdin,
@@ -176,7 +177,11 @@ async fn serve_session(
                 },
                 result = &mut forwarding => {
                     // The client may be gone already.
-                    let _ = writer.close().await;
+                    if let Err(error) = &result {
+                        let status = Status::bad_request(error.to_string()).to_json();
+                        let _ = send_status(&mut writer, protocol, &status).await;
+                    }
+                    let _ = writer.frames.close().await;
                     if should_drain_input {
                         drain_input(output, ready(())).await;
                     }
@@ -186,18 +191,22 @@ async fn serve_session(
         }
         Err(status) => status.to_json(),
     };
-    if [V5, V4].contains(&protocol) {
-        writer
-            .send_on_channel(STATUS, final_status.to_string().as_bytes())
-            .await?;
-    } else if final_status["status"] != "Success" {
-        let text = final_status["message"].as_str().unwrap_or_default();
-        writer.send_on_channel(STATUS, text.as_bytes()).await?;
-    }
-    writer.close().await?;
+    send_status(&mut writer, protocol, &final_status).await?;
+    writer.frames.close().await?;
     let client_closed = async { while let Ok(Some(_)) = reader.next().await {} };
     // If the client does not close the connection in time, the server closes it.
     let _ = timeout(CLOSE_TIMEOUT, client_closed).await;
+    Ok(())
+}
+
+/// Tells the client how the session has ended.
+async fn send_status(writer: &mut Writer, protocol: &str, status: &Value) -> io::Result<()> {
+    if [V5, V4, V4_BASE64].contains(&protocol) {
+        writer.send(STATUS, status.to_string().as_bytes()).await?;
+    } else if status["status"] != "Success" {
+        let text = status["message"].as_str().unwrap_or_default();
+        writer.send(STATUS, text.as_bytes()).await?;
+    }
     Ok(())
 }
 
@@ -231,8 +240,8 @@ fn exit_status(result: &Result<i32, ExecError>) -> Value {
 }
 
 /// Sends the container's output to the client until the command ends. Returns the command's result.
-async fn send_output<W: tokio::io::AsyncWrite + Unpin>(
-    writer: &mut Writer<W>,
+async fn send_output(
+    writer: &mut Writer,
     output: &mut mpsc::Receiver<ExecOutput>,
     mut pings: mpsc::Receiver<Bytes>,
 ) -> io::Result<Result<i32, ExecError>> {
@@ -241,11 +250,11 @@ async fn send_output<W: tokio::io::AsyncWrite + Unpin>(
     loop {
         tokio::select! {
             biased;
-            Some(ping) = pings.recv() => writer.pong(&ping).await?,
-            _ = heartbeat.tick() => writer.pong(b"").await?,
+            Some(ping) = pings.recv() => writer.frames.pong(&ping).await?,
+            _ = heartbeat.tick() => writer.frames.pong(b"").await?,
             output = output.recv() => match output {
-                Some(ExecOutput::Stdout(bytes)) => writer.send_on_channel(STDOUT, &bytes).await?,
-                Some(ExecOutput::Stderr(bytes)) => writer.send_on_channel(STDERR, &bytes).await?,
+                Some(ExecOutput::Stdout(bytes)) => writer.send(STDOUT, &bytes).await?,
+                Some(ExecOutput::Stderr(bytes)) => writer.send(STDERR, &bytes).await?,
                 Some(ExecOutput::Ended(ended)) => return Ok(ended),
                 None => return Err(io::ErrorKind::UnexpectedEof.into()),
             },
@@ -269,36 +278,28 @@ struct ResizeMessage {
 
 impl InputSinks {
     /// Forwards the client's messages until it disconnects.
-    async fn forward_input<R: tokio::io::AsyncRead + Unpin>(
-        mut self,
-        reader: &mut Reader<R>,
-    ) -> io::Result<()> {
-        let (mut channel, mut resize_message) = (None, Vec::new());
-        while let Some(incoming) = reader.next().await? {
-            let (mut bytes, is_first, is_last) = match incoming {
-                Incoming::Ping(ping) => {
+    async fn forward_input(mut self, reader: &mut Reader) -> io::Result<()> {
+        let mut resize_message = Vec::new();
+        while let Some(received) = reader.next().await? {
+            let (channel, bytes, is_last) = match received {
+                Received::Ping(ping) => {
                     // If the queue is full, a pong is about to be sent anyway.
                     let _ = self.pings.try_send(ping);
                     continue;
                 }
-                Incoming::Piece {
+                Received::Data {
+                    channel,
                     bytes,
-                    is_first,
                     is_last,
-                } => (bytes, is_first, is_last),
+                } => (channel, bytes, is_last),
             };
-            if is_first {
-                (channel, resize_message) = (None, Vec::new());
-            }
-            if bytes.is_empty() {
-                continue;
-            }
-            match *channel.get_or_insert_with(|| bytes.get_u8()) {
+            match channel {
                 STDIN if !bytes.is_empty() => self.write_stdin(bytes).await,
-                RESIZE if resize_message.len() + bytes.len() <= RESIZE_BYTES_MAX => {
-                    resize_message.extend(bytes);
+                RESIZE => {
+                    resize_message
+                        .extend(bytes.iter().take(RESIZE_BYTES_MAX - resize_message.len()));
                     if is_last {
-                        self.resize(&resize_message);
+                        self.resize(&std::mem::take(&mut resize_message));
                     }
                 }
                 CLOSE if *bytes == [STDIN] => self.stdin = None,

@@ -21,6 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::channels::{V4, V4_BASE64};
 use super::upgrade::{HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_required};
 use super::websocket::{self, Incoming};
 use crate::context::{Context, ask};
@@ -28,9 +29,8 @@ use crate::objects::read;
 use crate::request::call::Call;
 use crate::request::query::Query;
 
-// The subprotocols that a client may choose.
+// The subprotocols that a client may choose, beside those of channels.
 const SPDY_IN_WEBSOCKET: &str = "SPDY/3.1+portforward.k8s.io";
-const WEBSOCKET_CHANNELS: &str = "v4.channel.k8s.io";
 const PLAIN_SPDY: &str = "portforward.k8s.io";
 
 /// The most ports in a query. Each port uses two of the 256 channels.
@@ -50,12 +50,12 @@ pub(crate) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         UpgradeRequest::of(call.request.headers()).ok_or_else(upgrade_required)?;
     let protocol = match upgrade_request {
         UpgradeRequest::WebSocket { .. } => {
-            upgrade_request.choose(&[SPDY_IN_WEBSOCKET, WEBSOCKET_CHANNELS])?
+            upgrade_request.choose(&[SPDY_IN_WEBSOCKET, V4_BASE64, V4])?
         }
         UpgradeRequest::Spdy { .. } => upgrade_request.choose(&[PLAIN_SPDY])?,
     };
     let ports = match protocol {
-        WEBSOCKET_CHANNELS => parse_ports(&call.query)?,
+        V4 | V4_BASE64 => parse_ports(&call.query)?,
         _ => Vec::new(),
     };
     let options = json!({"ports": ports});
@@ -70,7 +70,7 @@ pub(crate) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let response = switch.accept(&upgrade_request, protocol, async move |stream| {
         let _guards = (reservation, metrics_guard);
         let result = match protocol {
-            WEBSOCKET_CHANNELS => by_channels::serve(stream, &pod, ports).await,
+            V4 | V4_BASE64 => by_channels::serve(stream, protocol, &pod, ports).await,
             SPDY_IN_WEBSOCKET => serve_spdy_tunnel(stream, &pod).await,
             _ => by_spdy::serve(stream, &pod).await,
         };

@@ -21,7 +21,7 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame};
 use kagero_api::ports::into_stream;
 use kagero_env::network::Stream;
-use kagero_outbound::http1_handshake;
+use kagero_outbound::{AbruptEndAllowed, http1_handshake};
 use kagero_protocol::messages::Consistency;
 use kagero_resource::Status;
 use serde_json::json;
@@ -199,7 +199,7 @@ pub(crate) async fn send(
     stream: impl Stream,
     request: hyper::Request<Full<Bytes>>,
 ) -> std::io::Result<hyper::Response<ServerBody>> {
-    let handshake = http1_handshake(stream, Some(BUFFER_BYTES_MAX)).await;
+    let handshake = http1_handshake(AbruptEndAllowed(stream), Some(BUFFER_BYTES_MAX)).await;
     let (mut sender, connection) = handshake.map_err(std::io::Error::other)?;
     let connection = connection.unwrap_or_else(|error| {
         tracing::debug!(%error, "a connection to a pod broke off");

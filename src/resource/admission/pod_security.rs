@@ -147,6 +147,8 @@ pub(crate) struct Policy {
     pub(crate) warn: VersionedLevel,
     /// The level that the cluster's default `warn` warns about, if that default applies.
     pub(crate) advised: Option<VersionedLevel>,
+    /// Whether the enforced level is the cluster's default, because no label sets one.
+    pub(crate) is_default: bool,
 }
 
 impl Policy {
@@ -162,7 +164,8 @@ impl Policy {
             Some("kube-system") => Level::Privileged,
             _ => default,
         };
-        let is_advised = default == Level::Warn && labels[ENFORCE].is_null();
+        let is_default = labels[ENFORCE].is_null();
+        let is_advised = default == Level::Warn && is_default;
         let default = if default == Level::Warn {
             Level::Privileged
         } else {
@@ -200,6 +203,7 @@ impl Policy {
             enforce,
             warn,
             advised,
+            is_default,
         }
     }
 }

@@ -6,7 +6,8 @@
 //! deleted objects. Its writes also commit only if the quota has not changed. As a result, the usage never exceeds the
 //! quota.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -25,10 +26,10 @@ use super::super::cache::addresses::{ADDRESS, asks_for_address};
 use super::super::cache::pods::METADATA_SERVICE_ANNOTATION;
 use super::super::kinds::registry::{self, kinds};
 use super::super::request::{PlanInputs, Request, Status, Verb};
-use super::super::schema::json::find;
+use super::super::schema::json::{find, items};
 use super::super::schema::quantity::Quantity;
 use super::super::validate::Causes;
-use super::{Context, codec};
+use super::{Context, codec, reach};
 use crate::grounds::Ground;
 
 /// The maximum number of pods that are checked against a namespace's new PodSecurity level, as in Kubernetes.
@@ -176,6 +177,11 @@ fn check_pod_security(
     let old_spec = current
         .and_then(|old| find(old, path))
         .unwrap_or(&Value::Null);
+    let spec = &*if policy.is_default {
+        without_stored_debug_containers(spec, old_spec)
+    } else {
+        Cow::Borrowed(spec)
+    };
     if !ctx.request.passes_on_stored_objects()
         && policy.enforce.forbids_probe_hosts()
         && let Some(host) = probe_hosts(spec).difference(&probe_hosts(old_spec)).next()
@@ -199,7 +205,9 @@ fn check_pod_security(
             "to allow it: kubectl label --overwrite namespace {name} {ENFORCE}={sufficient_level}"
         )
     };
-    if let Some(violations) = violations_of(policy.enforce) {
+    if let Some(violations) = violations_of(policy.enforce)
+        && !(policy.is_default && is_administrator_debugging(ctx))
+    {
         let why = format!(
             "PodSecurity \"{}\": {violations}; {}",
             policy.enforce,
@@ -230,6 +238,31 @@ fn check_pod_security(
             policy.warn
         )
     }))
+}
+
+/// Whether an administrator adds a debug container. kubectl's default one needs more than `baseline`, and the only
+/// other way would be to open the whole namespace.
+fn is_administrator_debugging(ctx: &Context<'_>) -> bool {
+    let may_do_everything = |user| reach::may_everywhere(ctx, &user, ("*", "*", "*"));
+    ctx.request.subresource.as_deref() == Some("ephemeralcontainers")
+        && ctx.unprivileged_user().is_none_or(may_do_everything)
+}
+
+/// A pod's spec without the debug containers that it had before. Nobody can remove or change those, so an
+/// administrator's would block all later changes.
+fn without_stored_debug_containers<'a>(spec: &'a Value, old_spec: &Value) -> Cow<'a, Value> {
+    const FIELD: &str = "ephemeralContainers";
+    let stored: BTreeMap<_, _> = items(&old_spec[FIELD])
+        .iter()
+        .map(|it| (it["name"].to_string(), it))
+        .collect();
+    let mut spec = Cow::Borrowed(spec);
+    if !stored.is_empty()
+        && let Some(Value::Array(containers)) = spec.to_mut().get_mut(FIELD)
+    {
+        containers.retain(|it| stored.get(&it["name"].to_string()) != Some(&it));
+    }
+    spec
 }
 
 /// Whether a change adds the annotation that lets a pod reach the cloud's metadata service. Such a change must be

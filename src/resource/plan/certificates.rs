@@ -19,12 +19,10 @@ const APPROVAL_CONDITIONS: [&str; 2] = ["Approved", "Denied"];
 pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
     match ctx.kind.built_in_kind() {
         "CertificateSigningRequest" => {
-            let spec = &mut object["spec"];
-            for field in ["extra", "uid"] {
-                remove(spec, field);
+            let sender = ctx.sender().info();
+            for field in ["username", "uid", "groups", "extra"] {
+                copy_field(&mut object["spec"], &sender, field);
             }
-            spec["username"] = json!(ctx.request.user);
-            spec["groups"] = json!(ctx.request.groups);
             Ok(())
         }
         "ClusterTrustBundle" => check_attest_permission(ctx, object),

@@ -10,9 +10,9 @@ use super::super::kinds::registry;
 use super::super::rbac::{Access, Policy};
 use super::super::request::names;
 use super::super::request::time;
-use super::super::request::{MANIFESTS_USER, Plan, PlanInputs, ReplyRevision, Status};
+use super::super::request::{MANIFESTS_USER, Plan, PlanInputs, ReplyRevision, Status, Verb};
 use super::super::schema;
-use super::super::schema::json::{find, is_non_empty_list, non_empty_str, remove};
+use super::super::schema::json::{copy_field, find, is_non_empty_list, non_empty_str, remove};
 use super::super::validate::ingress::CLASS_ANNOTATION;
 use super::super::validate::{self, Causes, mistakes};
 use super::codec;
@@ -37,10 +37,6 @@ pub(super) fn plan(
     let mut decoded = ctx.decode(body.clone())?;
     ctx.check_or_fill_namespace(&mut decoded.object)?;
     tolerations::Defaults::of(ctx, body).mark(&mut decoded.object);
-    if non_empty_str(&decoded.object["metadata"]["resourceVersion"]).is_some() {
-        let message = "resourceVersion should not be set on objects to be created";
-        return Err(Status::bad_request(message));
-    }
     create(ctx, decoded, inputs)
 }
 
@@ -68,18 +64,24 @@ pub(super) fn create(
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Plan, Status> {
     let mut object = decoded.object;
-    generate_name(ctx, &mut object, inputs);
+    let refusal_at_storing = refuse_resource_version(ctx, &object);
+    let is_named = non_empty_str(&object["metadata"]["name"]).is_some();
+    if !is_named {
+        generate_name(ctx, &mut object, inputs);
+    }
     let mut comparisons = require_active_namespace(ctx, &object)?;
     comparisons.extend(definitions::require_active_definition(ctx)?);
+    comparisons.extend(super::service_endpoints::require_service(ctx, &object)?);
     set_server_metadata(ctx, &mut object, inputs);
     let field_warnings = apply_defaults(ctx, &mut object);
     let owners = FirstOwners::of(ctx, &object, decoded.managed_fields, inputs.now);
     let toleration_warning = tolerations::remove_copied_defaults(ctx, &mut object);
     run_admission_plugins(ctx, &mut object, inputs)?;
-    let mut object = run_mutating_webhooks(ctx, object, inputs)?;
+    let mut object = run_mutating_webhooks(ctx, object, is_named, inputs)?;
     super::host_places::record(ctx, &mut object, None);
     super::alias_places::record(ctx, &mut object, None);
     super::crossings::mark(ctx, &mut object, None);
+    require_account(ctx, &object)?;
     let mut causes = Causes::default();
     ctx.check_object(&object, None, &mut causes);
     check_create_rules(ctx, &object, &mut causes);
@@ -89,7 +91,8 @@ pub(super) fn create(
     if !causes.is_empty() {
         return Err(Status::invalid(ctx.kind, name, &causes));
     }
-    check_dependencies(ctx, &object, name)?;
+    escalation::check(ctx, &object, None)?;
+    refusal_at_storing?;
     let service_allocations = allocation::allocate(ctx, &mut object, None, inputs)?;
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     comparisons.extend(account_unchanged_guard(ctx, &object));
@@ -134,6 +137,18 @@ pub(super) fn create(
     // A retry is safe: if the name is taken or the namespace is gone by then, the new plan reports the error.
     let retry_on_conflict = true;
     Ok(ctx.build_plan(transactions, reply, None, retry_on_conflict))
+}
+
+/// Refuses a POST of an object that names a revision. Kubernetes does so only when it stores the object: after the
+/// validation, and not in a dry run.
+fn refuse_resource_version(ctx: &Context<'_>, sent: &Value) -> Result<(), Status> {
+    let text = sent["metadata"]["resourceVersion"].as_str();
+    let has_revision = text.is_some_and(|text| text.parse::<u64>().is_ok_and(|number| number > 0));
+    if has_revision && matches!(ctx.request.verb, Verb::Create(_)) && !ctx.request.options.dry_run {
+        let message = "resourceVersion should not be set on objects to be created";
+        return Err(Status::bad_request(message));
+    }
+    Ok(())
 }
 
 /// Without its owners, a client's Event would pass for one of Kagero's own (`cache/events.rs`).
@@ -209,34 +224,48 @@ fn run_admission_plugins(
     certificates::admit(ctx, object)
 }
 
-/// Lets webhooks change the object, and applies defaults to the fields that they add.
+/// Lets webhooks change the object, and applies defaults to the fields that they add. As in Kubernetes, they see none of
+/// the metadata that the server assigns, and may name an object that the client has not named.
 fn run_mutating_webhooks(
     ctx: &Context<'_>,
-    object: Value,
+    mut object: Value,
+    is_named: bool,
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Value, Status> {
-    const SERVER_FIELDS: [&str; 5] = [
-        "name",
-        "namespace",
-        "uid",
-        "creationTimestamp",
-        "generation",
-    ];
-    let server_metadata = SERVER_FIELDS.map(|field| object["metadata"].get(field).cloned());
-    let default_tolerations = tolerations::Defaults::of(ctx, &object);
-    webhooks::mutate(ctx, object, &Value::Null, &mut |patched| {
-        let mut object = ctx.decode_patched(patched)?;
-        for (field, value) in SERVER_FIELDS.into_iter().zip(&server_metadata) {
-            match value {
-                Some(value) => object["metadata"][field] = value.clone(),
-                None => remove(&mut object["metadata"], field),
-            }
+    let mut assigned = json!({});
+    let hidden = ["uid", "creationTimestamp", "generation"];
+    for field in hidden.into_iter().chain(["name", "namespace"]) {
+        copy_field(&mut assigned, &object["metadata"], field);
+    }
+    let hide = |metadata: &mut Value| {
+        let has_generated_name = !is_named && metadata["name"] == assigned["name"];
+        for field in hidden
+            .into_iter()
+            .chain(has_generated_name.then_some("name"))
+        {
+            remove(metadata, field);
         }
+    };
+    let restore = |metadata: &mut Value| {
+        let keeps_name = is_named || non_empty_str(&metadata["name"]).is_none();
+        let fields = hidden.into_iter().chain(["namespace"]);
+        for field in fields.chain(keeps_name.then_some("name")) {
+            copy_field(metadata, &assigned, field);
+        }
+    };
+    let default_tolerations = tolerations::Defaults::of(ctx, &object);
+    hide(&mut object["metadata"]);
+    let mut object = webhooks::mutate(ctx, object, &Value::Null, &mut |patched| {
+        let mut object = ctx.decode_patched(patched)?;
+        restore(&mut object["metadata"]);
         default_tolerations.mark(&mut object);
         apply_defaults(ctx, &mut object);
         run_admission_plugins(ctx, &mut object, inputs)?;
+        hide(&mut object["metadata"]);
         Ok(object)
-    })
+    })?;
+    restore(&mut object["metadata"]);
+    Ok(object)
 }
 
 /// Checks the rules that apply only to new objects.
@@ -254,12 +283,9 @@ fn check_create_rules(ctx: &Context<'_>, object: &Value, causes: &mut Causes) {
     }
 }
 
-/// If the object has no name, generates a name from `generateName`. Tries several times to find an unused name.
+/// Generates a name from `generateName`. Tries several times to find an unused name.
 fn generate_name(ctx: &Context<'_>, object: &mut Value, inputs: &mut PlanInputs<'_>) {
     let metadata = &mut object["metadata"];
-    if non_empty_str(&metadata["name"]).is_some() {
-        return;
-    }
     let Some(name_prefix) = non_empty_str(&metadata["generateName"]).map(str::to_owned) else {
         // Kubernetes names a nameless LimitRange too.
         if ctx.kind.built_in_kind() == "LimitRange" {
@@ -331,19 +357,14 @@ fn account_unchanged_guard(ctx: &Context<'_>, object: &Value) -> Option<Compare>
     Some(Compare { key, mod_revision })
 }
 
-/// Runs the checks that depend on other objects.
-fn check_dependencies(ctx: &Context<'_>, object: &Value, name: &str) -> Result<(), Status> {
-    require_account(ctx, object, name)?;
-    escalation::check(ctx, object, None)
-}
-
 /// Requires that a pod's ServiceAccount exists, like Kubernetes' admission.
-fn require_account(ctx: &Context<'_>, object: &Value, name: &str) -> Result<(), Status> {
+fn require_account(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
     let Some(account) = missing_account(ctx, object).filter(|_| ctx.kind.built_in_kind() == "Pod")
     else {
         return Ok(());
     };
     let namespace = ctx.namespace().unwrap_or_default();
+    let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let why = format!(
         "error looking up service account {namespace}/{account}: serviceaccount {account:?} not found"
     );

@@ -15,7 +15,6 @@ use crate::request::{PatchType, Status};
 use crate::schema::document;
 use crate::schema::json::{memory_bytes, non_empty_str};
 use crate::selector::Labels;
-use crate::webhook::GROUP;
 use crate::webhook::matching::Matching;
 use crate::webhook::policy::{
     self, Binding, Evaluation, MutationResult, Policy, Violation, Write, bindings, policies,
@@ -42,9 +41,7 @@ const VALIDATING: bool = false;
 
 /// Whether any policy has a rule that matches the change. `is_mutating` chooses mutating or validating policies.
 fn has_matching_policy(ctx: &Context<'_>, is_mutating: bool, change: Change<'_>) -> bool {
-    ctx.is_subject_to_admission()
-        && ctx.kind.group != GROUP
-        && policy::any_policy_matches(ctx.view, is_mutating, &ctx.target(change))
+    policy::any_policy_matches(ctx.view, is_mutating, &ctx.target(change))
 }
 
 /// The value of `namespaceObject` for a policy. A large Namespace takes 30 ms to decode, and most policies do not read it.

@@ -53,7 +53,8 @@ pub(super) fn spare_alarm(ctx: &Context<'_>, stored: &Value) -> Result<(), Statu
     Err(Status::forbidden(ctx.kind, name, &why))
 }
 
-fn may_everywhere(
+/// Whether the user has this right in all namespaces.
+pub(super) fn may_everywhere(
     ctx: &Context<'_>,
     user: &User,
     (verb, group, resource): (&str, &str, &str),

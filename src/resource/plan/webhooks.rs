@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kagero_store::View;
+use kagero_store::{Revision, View};
 use serde_json::{Value, json};
 
 use super::change::Change;
@@ -22,8 +22,9 @@ use crate::grounds::Ground;
 use crate::kinds::registry::{AnyKind, KindInfo};
 use crate::limits::shorten_message;
 use crate::patch;
+use crate::rbac::User;
 use crate::request::{INTERNAL_USER_PREFIX, PatchType, Request, Status, Verb};
-use crate::schema::json::{memory_bytes, non_empty_str};
+use crate::schema::json::{memory_bytes, non_empty_str, remove};
 use crate::webhook::matching::Target;
 use crate::webhook::{
     GROUP as ADMISSION_GROUP, Hook, HookKind, Verdict, all_hooks, any_hook_matches, conditions,
@@ -137,6 +138,35 @@ fn operations(request: &Request, kind: &KindInfo<'_>) -> &'static [&'static str]
 /// called on the result of each patch; callers use it to decode the result and apply defaults.
 pub(super) fn mutate(
     ctx: &Context<'_>,
+    object: Value,
+    before: &Value,
+    normalize: &mut dyn FnMut(Value) -> Result<Value, Status>,
+) -> Result<Value, Status> {
+    let change = Change::of(&object, before);
+    if !ctx.has_matching_rule(HookKind::Mutating, change) {
+        return Ok(object);
+    }
+    let Some(revision) = ctx.stored_revision(change) else {
+        return run_mutations(ctx, object, before, normalize);
+    };
+    let [object, before] = [object, before.clone()].map(|it| with_revision(it, revision));
+    let mut object = run_mutations(ctx, object, &before, &mut |patched| {
+        Ok(with_revision(normalize(patched)?, revision))
+    })?;
+    remove(&mut object["metadata"], "resourceVersion");
+    Ok(object)
+}
+
+/// The planner keeps an object apart from its revision, but admission sees both as a client does. Null stays null.
+fn with_revision(mut object: Value, revision: Revision) -> Value {
+    if !object.is_null() {
+        object["metadata"]["resourceVersion"] = revision.to_string().into();
+    }
+    object
+}
+
+fn run_mutations(
+    ctx: &Context<'_>,
     mut object: Value,
     before: &Value,
     normalize: &mut dyn FnMut(Value) -> Result<Value, Status>,
@@ -242,6 +272,16 @@ pub(super) fn admit_subresource(
 /// Runs either the mutating or the validating webhooks, without applying patches. All calls are made in parallel, so
 /// the slowest webhook determines the duration.
 fn run_webhooks(ctx: &Context<'_>, hook_kind: HookKind, change: Change<'_>) -> Result<(), Status> {
+    if !ctx.has_matching_rule(hook_kind, change) {
+        return Ok(());
+    }
+    let revised = ctx.stored_revision(change).map(|revision| {
+        [change.object, change.before].map(|it| with_revision(it.clone(), revision))
+    });
+    let change = match &revised {
+        Some([object, before]) => Change::of(object, before),
+        None => change,
+    };
     if hook_kind == HookKind::Validating {
         policies::validate(ctx, change)?;
     }
@@ -298,13 +338,25 @@ impl Context<'_> {
         }
     }
 
-    /// All mutating or all validating webhooks. Empty if the request is exempt from webhooks, or if no rule
-    /// matches the change.
+    /// Whether the request is subject to admission, and a rule of a policy or webhook of this kind matches the change.
+    fn has_matching_rule(&self, hook_kind: HookKind, change: Change<'_>) -> bool {
+        let (target, is_mutating) = (self.target(change), hook_kind == HookKind::Mutating);
+        self.is_subject_to_admission()
+            && self.kind.group != ADMISSION_GROUP
+            && (policy::any_policy_matches(self.view, is_mutating, &target)
+                || any_hook_matches(self.view, hook_kind, &target))
+    }
+
+    /// The revision of the object that the change replaces or deletes.
+    fn stored_revision(&self, change: Change<'_>) -> Option<Revision> {
+        let name = change.before["metadata"]["name"].as_str()?;
+        let record = self.view.get(&self.kind.key(self.namespace(), name))?;
+        Some(record.mod_revision)
+    }
+
+    /// All mutating or all validating webhooks. Empty if no rule matches the change.
     fn hooks(&self, hook_kind: HookKind, change: Change<'_>) -> Vec<Arc<Hook>> {
-        if !self.is_subject_to_admission()
-            || self.kind.group == ADMISSION_GROUP
-            || !any_hook_matches(self.view, hook_kind, &self.target(change))
-        {
+        if !any_hook_matches(self.view, hook_kind, &self.target(change)) {
             return Vec::new();
         }
         all_hooks(self.view, hook_kind)
@@ -483,14 +535,25 @@ impl Context<'_> {
         attributes
     }
 
-    /// The user who sent the request. Kagero's controllers appear under the names of Kubernetes' controllers.
-    fn user_info(&self) -> Value {
+    /// The user who sent the request.
+    pub(super) fn sender(&self) -> User {
         let request = self.request;
-        match request.user.strip_prefix(INTERNAL_USER_PREFIX) {
+        let answers = request.options.webhook_answers.as_ref();
+        let authenticated = answers.and_then(|answers| answers.sender.clone());
+        authenticated.unwrap_or_else(|| User {
+            name: request.user.clone(),
+            groups: request.groups.clone(),
+            ..User::default()
+        })
+    }
+
+    /// The sender as admission sees it. Kagero's controllers appear under the names of Kubernetes' controllers.
+    fn user_info(&self) -> Value {
+        match self.request.user.strip_prefix(INTERNAL_USER_PREFIX) {
             Some(name) => {
                 json!({"username": format!("{CONTROLLER_USER_PREFIX}{name}"), "groups": CONTROLLER_GROUPS})
             }
-            None => json!({"username": request.user, "groups": request.groups}),
+            None => self.sender().info(),
         }
     }
 }

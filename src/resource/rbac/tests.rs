@@ -275,6 +275,43 @@ fn a_rule_with_an_empty_subresource_allows_nothing() {
 }
 
 #[test]
+fn a_rule_is_compared_with_the_joined_resource_and_subresource() {
+    for (pattern, resource, subresource, expected) in [
+        ("gauges/status", "gauges/status", "", true),
+        ("gauges", "gauges/status", "", false),
+        ("*/status", "gauges/status", "", false),
+        ("*/status", "*/status", "", true),
+        ("*/status", "a/b", "status", true),
+        ("*/status", "", "status", true),
+        ("*/status", "a", "b/status", false),
+        ("*/b/c", "a", "b/c", true),
+        ("*/b/c", "a/b", "c", false),
+        ("a/b/c", "a/b", "c", true),
+        ("a/b/c", "a", "b/c", true),
+        ("a/", "a/", "", true),
+        ("/b", "", "b", true),
+        ("a/*", "a", "b", false),
+        ("a/b", "ab", "b", false),
+        ("", "", "", true),
+    ] {
+        let [mut rule, _] = Rule::everything();
+        rule.resources = vec![pattern.to_owned()];
+        let target = Target::Resource {
+            group: "",
+            resource,
+            subresource,
+            namespace: "",
+            name: "",
+        };
+        let allows = rule.allows(&Access {
+            verb: "get",
+            target,
+        });
+        assert_eq!(allows, expected, "{pattern:?} {resource:?} {subresource:?}");
+    }
+}
+
+#[test]
 fn names_in_the_proposed_command_are_quoted() {
     let attacker = User::new("x'; reboot", &[]);
     let refusal = team_policy().refusal(&attacker, &Access::to("get", "", "pods", "bank"));

@@ -1,6 +1,8 @@
 //! [`Verdict`]: interprets the answer of an admission webhook.
 
-use serde_json::Value;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusDetails;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::Hook;
 use crate::external_calls::{Answer, decode_base64};
@@ -93,21 +95,32 @@ impl Verdict {
     }
 }
 
-/// The error for the client, with the code and reason that the webhook returned. If the webhook returned no HTTP error
-/// code, the code is 400.
+/// The error for the client, with the code, reason and details that the webhook returned. If the webhook returned no
+/// HTTP error code, the code is 400.
 fn denial_status(hook_name: &str, status: &Value) -> Status {
     let code = status["code"]
         .as_u64()
         .and_then(|code| code.try_into().ok());
-    let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
+    let code = code
+        .filter(|code| (400..1_000).contains(code))
+        .unwrap_or(400);
     let reason = non_empty_str(&status["reason"]);
     let why = non_empty_str(&status["message"]).or(reason);
     let prefix = format!("admission webhook {hook_name:?} denied the request");
-    let message = match why {
+    let mut message = match why {
         Some(why) => format!("{prefix}: {why}"),
         None => format!("{prefix} without explanation"),
     };
-    let status = Status::new(code, reason.unwrap_or_default(), message);
+    // Only Kubernetes' own fields are passed on, so a webhook cannot name a `Ground`.
+    let details =
+        Option::<StatusDetails>::deserialize(&status["details"]).unwrap_or_else(|error| {
+            message = format!("{message} (its details are invalid: {error})");
+            None
+        });
+    let mut status = Status::new(code, reason.unwrap_or_default(), message);
+    if let Value::Object(details) = json!(details) {
+        status = status.with_details(details);
+    }
     if code >= 500 {
         status.because(Ground::WebhookFailed)
     } else {
@@ -117,8 +130,6 @@ fn denial_status(hook_name: &str, status: &Value) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn hook(failure_policy: &str) -> Hook {
@@ -148,6 +159,27 @@ mod tests {
             assert_eq!(status.code, code);
             assert!(status.message.ends_with(message), "{status}");
         }
+    }
+
+    #[test]
+    fn a_denial_keeps_the_details_that_kubernetes_knows() {
+        let cause = json!({"reason": "FieldValueInvalid", "message": "odd", "field": "spec.size"});
+        let details = json!({"group": "g", "kind": "K", "name": "n", "uid": "u", "causes": [cause], "retryAfterSeconds": 3});
+        let mut sent = details.clone();
+        sent[crate::grounds::HEADER] = json!(Ground::AwaitingWebhook);
+        for code in [422, 503] {
+            let status = denial_status("h", &json!({"code": code, "details": sent}));
+            assert_eq!(
+                (status.code, &status.to_json()["details"]),
+                (code, &details)
+            );
+            assert!(!status.is_awaiting_webhook());
+        }
+        let status = denial_status("h", &json!({"details": {"causes": 1}}));
+        assert!(
+            status.message.contains("its details are invalid"),
+            "{status}"
+        );
     }
 
     #[test]

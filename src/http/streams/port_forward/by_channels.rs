@@ -4,21 +4,25 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use kagero_env::network::BoxStream;
-use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{PortEvent, QUEUED_PIECES_MAX, TargetPod};
+use crate::streams::channels::{self, Reader, Received, Writer};
 use crate::streams::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL};
-use crate::streams::websocket::{Incoming, Reader, Writer};
 
 /// Forwards each port over two channels: an even channel for data, and the next odd channel for an error. The first
 /// message on each channel is the port's number.
-pub(super) async fn serve(stream: BoxStream, pod: &TargetPod, ports: Vec<u16>) -> io::Result<()> {
-    let (read, write) = tokio::io::split(stream);
+pub(super) async fn serve(
+    stream: BoxStream,
+    protocol: &str,
+    pod: &TargetPod,
+    ports: Vec<u16>,
+) -> io::Result<()> {
+    let (reader, writer) = channels::split(stream, protocol);
     let (to_client, outgoing_messages) = mpsc::channel::<(u8, Bytes)>(QUEUED_PIECES_MAX);
     let (pings, pending_pings) = mpsc::channel(QUEUED_PIECES_MAX);
     let mut connections = JoinSet::new();
@@ -42,11 +46,11 @@ pub(super) async fn serve(stream: BoxStream, pod: &TargetPod, ports: Vec<u16>) -
     }
     // Only the connections keep a sender, so `outgoing_messages` ends when they have all ended.
     drop(to_client);
-    let mut forward_input = std::pin::pin!(forward_input(read, to_pod_by_channel, pings));
+    let mut forward_input = std::pin::pin!(forward_input(reader, to_pod_by_channel, pings));
     tokio::select! {
         biased;
         result = &mut forward_input => return result,
-        result = send_output(write, &ports, outgoing_messages, pending_pings) => result?,
+        result = send_output(writer, &ports, outgoing_messages, pending_pings) => result?,
     }
     // If the client does not close the connection in time, the server closes it.
     timeout(CLOSE_TIMEOUT, forward_input)
@@ -54,32 +58,21 @@ pub(super) async fn serve(stream: BoxStream, pod: &TargetPod, ports: Vec<u16>) -
         .unwrap_or(Ok(()))
 }
 
-/// Forwards the client's messages to the pod. The first byte of each message is the number of a channel.
+/// Forwards the client's messages to the pod.
 async fn forward_input(
-    read: ReadHalf<BoxStream>,
+    mut reader: Reader,
     to_pod_by_channel: BTreeMap<u8, mpsc::Sender<Bytes>>,
     pings: mpsc::Sender<Bytes>,
 ) -> io::Result<()> {
-    let mut reader = Reader::new(read);
-    let mut channel = None;
-    while let Some(incoming) = reader.next().await? {
-        let (mut bytes, is_first) = match incoming {
-            Incoming::Piece {
-                bytes, is_first, ..
-            } => (bytes, is_first),
-            Incoming::Ping(ping) => {
+    while let Some(received) = reader.next().await? {
+        let (channel, bytes) = match received {
+            Received::Data { channel, bytes, .. } => (channel, bytes),
+            Received::Ping(ping) => {
                 // If the queue is full, a pong is about to be sent anyway.
                 let _ = pings.try_send(ping);
                 continue;
             }
         };
-        if is_first {
-            channel = None;
-        }
-        if bytes.is_empty() {
-            continue;
-        }
-        let channel = *channel.get_or_insert_with(|| bytes.get_u8());
         if let Some(to_pod) = to_pod_by_channel
             .get(&channel)
             .filter(|_| !bytes.is_empty())
@@ -92,15 +85,14 @@ async fn forward_input(
 }
 
 async fn send_output(
-    write: WriteHalf<BoxStream>,
+    mut writer: Writer,
     ports: &[u16],
     mut outgoing_messages: mpsc::Receiver<(u8, Bytes)>,
     mut pings: mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
-    let mut writer = Writer::new(write);
     for (index, port) in ports.iter().enumerate() {
         for channel in [2 * index as u8, 2 * index as u8 + 1] {
-            writer.send_on_channel(channel, &port.to_le_bytes()).await?;
+            writer.send(channel, &port.to_le_bytes()).await?;
         }
     }
     let mut heartbeat = interval(HEARTBEAT_INTERVAL);
@@ -108,12 +100,12 @@ async fn send_output(
     loop {
         tokio::select! {
             biased;
-            Some(ping) = pings.recv() => writer.pong(&ping).await?,
-            _ = heartbeat.tick() => writer.pong(b"").await?,
+            Some(ping) = pings.recv() => writer.frames.pong(&ping).await?,
+            _ = heartbeat.tick() => writer.frames.pong(b"").await?,
             message = outgoing_messages.recv() => match message {
-                Some((channel, bytes)) => writer.send_on_channel(channel, &bytes).await?,
+                Some((channel, bytes)) => writer.send(channel, &bytes).await?,
                 // All connections have ended.
-                None => return writer.close().await,
+                None => return writer.frames.close().await,
             },
         }
     }

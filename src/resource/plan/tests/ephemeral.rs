@@ -3,6 +3,8 @@
 use serde_json::json;
 
 use super::{Cluster, PatchType, Verb, body, merge, pod, post, request};
+use crate::PodSecurity;
+use crate::rbac::ADMINS;
 
 #[test]
 fn ephemeral_containers_can_only_be_added_through_the_subresource() {
@@ -94,4 +96,48 @@ fn an_ephemeral_container_must_meet_the_pod_security_level_of_its_namespace() {
         refused.message
     );
     cluster.send(&add_container("d2", json!({}))).unwrap();
+}
+
+#[test]
+fn only_an_administrator_may_exceed_the_default_level_with_a_debug_container() {
+    let mut cluster = Cluster::new();
+    cluster.pod_security = PodSecurity::Baseline;
+    cluster.create("pods", pod("p"));
+    let rules = json!([{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]);
+    cluster.create(
+        "clusterroles",
+        json!({"metadata": {"name": "all"}, "rules": rules}),
+    );
+    for (plural, group) in [("clusterrolebindings", "ops"), ("rolebindings", "team")] {
+        let subjects = json!([{"kind": "Group", "name": group}]);
+        let role = json!({"kind": "ClusterRole", "name": "all"});
+        cluster.create(
+            plural,
+            json!({"metadata": {"name": "b"}, "roleRef": role, "subjects": subjects}),
+        );
+    }
+    let tracing = json!({"capabilities": {"add": ["SYS_PTRACE"]}});
+    let debug = |cluster: &mut Cluster, group: &str, name: &str, security: &serde_json::Value| {
+        let container = json!({"name": name, "image": "i:1", "securityContext": security});
+        let patch = json!({"spec": {"ephemeralContainers": [container]}});
+        let verb = Verb::Patch(PatchType::StrategicMerge, patch);
+        let mut request = request("pods", Some("p/ephemeralcontainers"), verb);
+        request.groups = vec![group.to_owned()];
+        cluster
+            .send(&request)
+            .map_or_else(|status| status.code, |reply| reply.code)
+    };
+    assert_eq!(debug(&mut cluster, ADMINS, "d1", &tracing), 200);
+    assert_eq!(debug(&mut cluster, "ops", "d2", &tracing), 200);
+    assert_eq!(debug(&mut cluster, "team", "d3", &tracing), 403);
+    // The administrators' containers block no later change.
+    assert_eq!(debug(&mut cluster, "team", "d3", &json!({})), 200);
+    cluster.patched("pods", "p", json!({"spec": {"activeDeadlineSeconds": 9}}));
+    // An ordinary container gets no exception.
+    let mut traced = pod("q");
+    traced["spec"]["containers"][0]["securityContext"] = tracing.clone();
+    assert_eq!(cluster.send(&post("pods", traced)).unwrap_err().code, 403);
+    let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}});
+    cluster.patched("namespaces", "default", label);
+    assert_eq!(debug(&mut cluster, ADMINS, "d4", &tracing), 403);
 }

@@ -5,6 +5,7 @@ Called by `run rights`, which starts both.
 """
 
 import argparse
+import itertools
 import json
 import os
 import random
@@ -24,7 +25,8 @@ CURE = ". To allow it: "
 # Few values, so that rules and requests often match. Some of them only look like a pattern.
 VERBS = ["get", "list", "create", "GET", "*"]
 GROUPS = ["", "apps", "*"]
-RESOURCES = ["pods", "deployments", "pods/log", "deployments/scale", "*/scale", "pods/*", "*/*", "pod*", "pods/", "*/", "*"]
+RESOURCES = ["pods", "deployments", "pods/log", "deployments/scale", "*/scale", "pods/*", "*/*", "pod*", "pods/", "*/", "*",
+             "/log", "", "pods/log/a", "*/log/a", "pods//log"]
 NAMES = ["a", "b", "*", ""]
 PATHS = ["/a", "/a/", "/a/b", "/ab", "/a*", "/a/*", "/a/**", "/*/b", "*"]
 METHODS = {"create": "POST", "update": "PUT", "patch": "PATCH", "delete": "DELETE", "deletecollection": "DELETE"}
@@ -77,7 +79,10 @@ def question(chance, names):
     who = {"user": prefix + chance.choice(names), "groups": chance.sample(names, chance.randint(0, 2))}
     if chance.random() < 0.2:
         return who | {"nonResourceAttributes": {"verb": chance.choice(VERBS), "path": chance.choice(PATHS)}}
-    resource, _, subresource = chance.choice(RESOURCES).partition("/")
+    # Programs also write the subresource into `resource`, so the text is divided at any of its slashes, or at none.
+    parts = chance.choice(RESOURCES).split("/")
+    cut = chance.randint(1, len(parts))
+    resource, subresource = "/".join(parts[:cut]), "/".join(parts[cut:])
     return who | {"resourceAttributes": {"verb": chance.choice(VERBS), "group": chance.choice(GROUPS), "resource": resource,
                   "subresource": subresource, "name": chance.choice(NAMES), "namespace": chance.choice(["", *NAMESPACES])}}
 
@@ -140,6 +145,22 @@ def differences(theirs, ours, seeds):
     return different
 
 
+def odd_reviews(theirs, ours):
+    """Reviews with parts that are absent, empty or at odds with each other must get the same code."""
+    users = [{}, {"user": ""}, {"user": "a"}, {"groups": [""]}]
+    resources = [{}, *({"resourceAttributes": it} for it in [{}, {"namespace": NAMESPACES[0]}, {"namespace": NAMESPACES[1]}])]
+    paths = [{}, {"nonResourceAttributes": {}}]
+    version, different = "authorization.k8s.io/v1", 0
+    for kind, namespace in [("SubjectAccessReview", ""), ("SelfSubjectAccessReview", ""), ("LocalSubjectAccessReview", NAMESPACES[0])]:
+        for user, resource, path in itertools.product([{}] if kind.startswith("Self") else users, resources, paths):
+            body = {"apiVersion": version, "kind": kind, "spec": user | resource | path}
+            codes = [it.send("POST", collection(version, kind.lower() + "s", namespace), body=body)[0] for it in (theirs, ours)]
+            if codes[0] != codes[1]:
+                different += 1
+                print(f"{theirs.name} answers {codes[0]}, {ours.name} {codes[1]}: {json.dumps(body)}")
+    return different
+
+
 def requests(server):
     """Every verb of every resource that discovery names, and some paths. None of them changes anything."""
     groups = server.send("GET", "/apis")[1]["groups"]
@@ -199,7 +220,8 @@ def main():
     parser.add_argument("--no-commands", action="store_true", help="only compare")
     given = parser.parse_args()
     ours = compare.kagero(given.kagero)
-    different = differences(compare.kubernetes(given.kubernetes), ours, range(given.seed, given.seed + given.policies))
+    theirs = compare.kubernetes(given.kubernetes)
+    different = differences(theirs, ours, range(given.seed, given.seed + given.policies)) + odd_reviews(theirs, ours)
     with tempfile.TemporaryDirectory() as cache:
         failed = not given.no_commands and uncured(ours, given.kagero, cache)
     sys.exit(1 if different or failed else 0)
