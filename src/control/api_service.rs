@@ -24,6 +24,8 @@ const WRITER: Writer = Writer {
     user: "system:kagero:api-service-controller",
 };
 const NAME: &str = "kubernetes";
+/// The value of its slices' label `managed-by`.
+pub(crate) const SLICE_MANAGER: &str = "api-service-controller.kagero.dev";
 /// The port at which every program in a pod expects the API.
 const PORT: i32 = 443;
 const PORT_NAME: &str = "https";
@@ -38,7 +40,7 @@ const NODES_MAX: usize = 1_000;
 #[derive(Debug, Default)]
 pub struct ApiService;
 
-fn service_key() -> ObjectKey {
+pub(crate) fn service_key() -> ObjectKey {
     ObjectKey::new("default", NAME)
 }
 
@@ -243,7 +245,7 @@ fn sync_slices(
     let family = if is_ipv6 { "IPv6" } else { "IPv4" };
     let owner = SliceOwner {
         writer: WRITER,
-        manager: "api-service-controller.kagero.dev",
+        manager: SLICE_MANAGER,
         service: key,
         reference: controller_reference("v1", "Service", &service.metadata),
         labels: BTreeMap::new(),
@@ -373,6 +375,22 @@ mod tests {
             "{slices}"
         );
         assert_eq!(world.names::<EndpointSlice>(), [NAME]);
+    }
+
+    #[test]
+    fn another_clusters_slice_gives_way() {
+        let mut world = World::new();
+        add_node(&mut world, "n1", "0.0.0.0:6443", "192.0.2.1");
+        let labels = json!({"kubernetes.io/service-name": NAME});
+        let copy = json!({
+            "metadata": {"name": NAME, "namespace": "default", "labels": labels},
+            "addressType": "IPv4",
+            "endpoints": [{"addresses": ["192.0.2.99"]}],
+        });
+        world.create("endpointslices.discovery.k8s.io", copy);
+        world.settle(&[&ApiService, &crate::endpoints::StraySlices]);
+        assert_eq!(world.names::<EndpointSlice>(), [NAME]);
+        assert_eq!(addresses(&world), json!([[6443, ["192.0.2.1"]]]));
     }
 
     #[test]

@@ -241,6 +241,7 @@ mod tests {
         let resource = ResourceName::new("example.com", "v1", "frogs");
         world.submit(&WRITER.create(resource, "pond", json!({"metadata": {"name": "a"}})));
         world.delete("namespaces//pond", "Background");
+        world.advance_clock(crate::namespace::EMPTYING_DELAY.unsigned_abs());
         world.settle(&[&NamespaceDeletion]);
         assert!(world.get("frogs.example.com/pond/a").is_none());
         assert!(world.get("namespaces//pond").is_none());

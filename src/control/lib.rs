@@ -132,6 +132,7 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
         Box::new(WholeEndpoints),
         Box::new(LeftoverEndpoints),
         Box::new(EndpointsMirror),
+        Box::new(endpoints::StraySlices),
         Box::new(ApiService),
         Box::new(LoadBalancers),
         Box::new(Addresses),

@@ -26,7 +26,7 @@ use serde_json::json;
 
 use self::assignment::{Claim, assign};
 use super::addresses::users::is_local;
-use super::claim::owners;
+use super::endpoints::services_of_slice;
 use super::{Controller, EventSource, Level, OUTCOME_WRITES_MAX, Outcome, ReconcileError, event};
 
 const NAME: &str = "load-balancer-controller";
@@ -58,7 +58,7 @@ impl Controller for LoadBalancers {
                 is_managed_load_balancer(service) || condition(service).is_some()
             }),
             Node::KIND_PREFIX => true,
-            EndpointSlice::KIND_PREFIX => owners::<Service>(change).iter().any(is_local),
+            EndpointSlice::KIND_PREFIX => services_of_slice(change, cache).iter().any(is_local),
             _ => may_change_range(change),
         };
         is_relevant.then(all_services).into_iter().collect()
@@ -190,9 +190,10 @@ fn write_status(
 }
 
 pub(crate) fn nodes_with_ready_endpoints(cache: &Cache, service: &Service) -> BTreeSet<String> {
-    let uid = service.metadata.uid.as_deref().unwrap_or_default();
+    let name = service.metadata.name.as_deref().unwrap_or_default();
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
-    let slices = cache.owned_by::<EndpointSlice>(namespace, uid);
+    let key = ObjectKey::new(namespace, name);
+    let slices = cache.slices_of(&key);
     let endpoints = slices.flat_map(|(_, slice)| slice.endpoints.clone());
     let ready = endpoints.filter(|endpoint| {
         let conditions = endpoint.conditions.as_ref();

@@ -1,7 +1,8 @@
 //! Namespace deletion: deletes all objects in a namespace that is being deleted, then removes the namespace's
 //! finalizer.
 //!
-//! Pods are deleted first, so that no pod keeps running without the ConfigMaps, Services or policies that it needs.
+//! It begins after [`EMPTYING_DELAY`]. Pods are deleted first, so that no pod keeps running without the ConfigMaps,
+//! Services or policies that it needs.
 //! The API refuses new objects in a namespace that is being deleted, so the number of objects can only decrease.
 //! Objects that stay too long are reported in the namespace's conditions, with the finalizers that hold them.
 
@@ -12,6 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kagero_resource::cache::{Cached, Change, CustomObject};
+use kagero_resource::kinds::namespace::FINALIZER;
 use kagero_resource::request::time::whole_second;
 use kagero_resource::{Cache, Deletion, ObjectKey, ResourceName, Verb, Writer};
 use rand::RngCore;
@@ -23,6 +25,9 @@ use super::{Controller, Outcome, ReconcileError};
 const WRITER: Writer = Writer {
     user: "system:kagero:namespace-controller",
 };
+/// How long a deleted namespace keeps its objects, as in Kubernetes. A client that deletes a manifest goes on to delete
+/// them itself, and takes "not found" for an error.
+pub(crate) const EMPTYING_DELAY: SignedDuration = SignedDuration::from_secs(5);
 /// The maximum number of deletions in one reconciliation, so that they fit into one batch of writes. The next
 /// reconciliation deletes more objects.
 const DELETES_MAX: usize = 1_000;
@@ -67,10 +72,18 @@ impl Controller for NamespaceDeletion {
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let namespace = cache.get::<Namespace>(key);
-        let Some(namespace) = namespace.filter(|namespace| is_being_deleted(namespace)) else {
+        let Some(namespace) = cache.get::<Namespace>(key) else {
             return Ok(outcome);
         };
+        let Some(Time(deleted_at)) = namespace.metadata.deletion_timestamp else {
+            return Ok(outcome);
+        };
+        // The time is that of another node's clock. If that is far ahead, there is no wait.
+        let age = now.duration_since(deleted_at);
+        if age.abs() < EMPTYING_DELAY {
+            outcome.requeue_within((EMPTYING_DELAY - age).unsigned_abs());
+            return Ok(outcome);
+        }
         let mut remaining = RemainingContent::default();
         delete_all::<Pod>(cache, &key.name, now, &mut remaining, &mut outcome);
         if remaining.objects == 0 {
@@ -264,8 +277,14 @@ fn report_remaining(
 }
 
 /// Deletes the namespace's Events with one request, and then removes the namespace's finalizer. Any Events that this
-/// request leaves behind expire later. They do not delay the namespace's deletion.
+/// request leaves behind expire later. They do not delay the namespace's deletion. Other programs' finalizers stay.
 fn finalize(key: &ObjectKey, namespace: &Namespace, outcome: &mut Outcome) {
+    let spec = namespace.spec.iter();
+    let finalizers = spec.flat_map(|spec| spec.finalizers.iter().flatten());
+    let (own, others): (Vec<_>, Vec<_>) = finalizers.partition(|name| *name == FINALIZER);
+    if own.is_empty() {
+        return;
+    }
     let events = ResourceName::new("", "v1", "events");
     let delete_collection = Verb::DeleteCollection {
         label_selector: String::new(),
@@ -278,7 +297,7 @@ fn finalize(key: &ObjectKey, namespace: &Namespace, outcome: &mut Outcome) {
         "apiVersion": "v1",
         "kind": "Namespace",
         "metadata": {"name": key.name, "uid": meta.uid, "resourceVersion": meta.resource_version},
-        "spec": {"finalizers": []},
+        "spec": {"finalizers": others},
     });
     let verb = Verb::Update(object);
     let request = WRITER.request(ResourceName::of::<Namespace>(), "", Some(&key.name), verb);

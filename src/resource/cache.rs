@@ -161,6 +161,7 @@ macro_rules! tables {
             host_port_pods_by_node: Index,
             attachments_by_node: Index,
             attachments_by_volume: Index,
+            slices_by_service: Index,
             /// By the value of one label that the selector requires; by "" if it requires none.
             replica_sets_by_label: Index,
             /// The Nodes on which this cache has ever seen a termination notice. A new cache may know fewer.
@@ -499,6 +500,20 @@ impl Cache {
             .filter_map(|key| table.get(key))
     }
 
+    /// The EndpointSlices whose label names this Service, whoever has written them.
+    #[doc(hidden)]
+    pub fn slices_of<'a>(
+        &'a self,
+        service: &'a ObjectKey,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<EndpointSlice>)> {
+        let first = ObjectKey::new(&service.namespace, "");
+        let keys = self
+            .slices_by_service
+            .keys_after(&service.name, Some(&first));
+        keys.take_while(|key| key.namespace == service.namespace)
+            .filter_map(|key| self.endpoint_slices.get(key))
+    }
+
     /// The pods bound to a node, ordered by key.
     pub fn pods_on<'a>(
         &'a self,
@@ -624,7 +639,7 @@ macro_rules! not_indexed {
 }
 not_indexed! {
     Namespace, Partial<ConfigMap>, Partial<Secret>, ServiceAccount, CachedRevision, DaemonSet, StatefulSet,
-    ReplicationController, PodDisruptionBudget, CronJob, Job, Lease, Service, Endpoints, EndpointSlice, Ingress,
+    ReplicationController, PodDisruptionBudget, CronJob, Job, Lease, Service, Endpoints, Ingress,
     IngressClass, PersistentVolume, PersistentVolumeClaim, StorageClass, PriorityClass, Partial<NetworkPolicy>,
     HorizontalPodAutoscaler, Partial<LimitRange>, ResourceQuota, Partial<Role>, Partial<RoleBinding>, ClusterRole,
     Partial<ClusterRoleBinding>, ServiceCIDR, APIService, FlowSchema, CustomDefinition, CustomObject,

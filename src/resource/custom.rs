@@ -29,6 +29,7 @@ pub mod structure;
 #[cfg(test)]
 mod tests;
 mod values;
+pub(crate) mod wrong_types;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -36,6 +36,7 @@ pub(crate) mod rbac;
 mod restart_rules;
 pub(crate) mod service;
 pub(crate) mod service_range;
+pub(crate) mod status;
 pub(crate) mod storage;
 pub mod tenant;
 mod volume;
@@ -75,6 +76,8 @@ pub struct Causes {
     reported: Vec<Cause>,
     /// The number of errors that did not fit into `reported`.
     omitted_count: usize,
+    /// The number of errors that only Kagero finds.
+    own_count: usize,
 }
 
 impl Causes {
@@ -91,6 +94,26 @@ impl Causes {
     /// The first [`CAUSES_MAX`] errors.
     pub fn iter(&self) -> impl Iterator<Item = &Cause> {
         self.reported.iter()
+    }
+
+    /// Runs a check that Kubernetes lacks. Its errors alone give 403: Flux and kubectl take 422 for a change of an
+    /// immutable field, and with `force` they delete the object.
+    pub(crate) fn own(&mut self, check: impl FnOnce(&mut Self)) {
+        self.own_if(true, check);
+    }
+
+    /// Runs a check that Kubernetes lacks only if `is_own`.
+    fn own_if(&mut self, is_own: bool, check: impl FnOnce(&mut Self)) {
+        let shared_count = self.count() - self.own_count;
+        check(self);
+        if is_own {
+            self.own_count = self.count() - shared_count;
+        }
+    }
+
+    /// Whether Kubernetes would find one of the errors too.
+    pub(crate) fn has_shared(&self) -> bool {
+        self.count() > self.own_count
     }
 
     /// The field is required.
@@ -171,6 +194,7 @@ impl Causes {
             self.add(cause);
         }
         self.omitted_count += others.omitted_count;
+        self.own_count += others.own_count;
     }
 
     fn add(&mut self, cause: Cause) {
@@ -402,6 +426,10 @@ pub(super) fn check_annotations(annotations: &Value, path: &str, causes: &mut Ca
     if bytes > ANNOTATIONS_BYTES_MAX {
         causes.too_long(path, ANNOTATIONS_BYTES_MAX);
     }
+    causes.own(|causes| check_own_annotations(annotations, path, causes));
+}
+
+fn check_own_annotations(annotations: &Value, path: &str, causes: &mut Causes) {
     let rules = annotations[RESTART].as_str().unwrap_or_default();
     if rules.split_whitespace().any(|it| Rule::parse(it).is_none()) {
         let detail = "must be CONTAINER=no or CONTAINER=on-failure[:N], with spaces between them";

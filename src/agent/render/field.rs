@@ -20,7 +20,7 @@ pub(super) fn field(context: &Context<'_>, path: &str) -> Result<String, ConfigE
         "metadata.uid" => or_empty(meta.uid.as_ref()),
         "metadata.labels" => key_value_lines(meta.labels.iter().flatten()),
         "metadata.annotations" => key_value_lines(meta.annotations.iter().flatten()),
-        "spec.nodeName" => context.node.name.clone(),
+        "spec.nodeName" | "spec.host" => context.node.name.clone(),
         "spec.serviceAccountName" => or_empty(spec.and_then(|s| s.service_account_name.as_ref())),
         "status.hostIP" => context.host_ips().into_iter().next().unwrap_or_default(),
         "status.hostIPs" => join_ips(context.host_ips()),

@@ -30,7 +30,7 @@ use serde_json::json;
 
 use self::hosts::Hosts;
 use self::users::User;
-use super::claim::owners;
+use super::endpoints::services_of_slice;
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, Write, event};
 
 const NAME: &str = "address-controller";
@@ -73,7 +73,7 @@ impl Controller for Addresses {
                     })
             }
             EndpointSlice::KIND_PREFIX if is_in_use() => {
-                owners::<Service>(change).iter().any(is_local)
+                services_of_slice(change, cache).iter().any(is_local)
             }
             Ingress::KIND_PREFIX => {
                 let ingress = cache.get::<Ingress>(key);

@@ -13,6 +13,8 @@ use crate::claim::owners;
 use crate::patches::controller_reference;
 use crate::{Controller, Outcome, ReconcileError};
 
+/// The value of its slices' label `managed-by`.
+pub(super) const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const WRITER: Writer = Writer {
     user: "system:kagero:endpointslicemirroring-controller",
 };
@@ -68,7 +70,7 @@ impl Controller for EndpointsMirror {
         let meta = &endpoints.metadata;
         let owner = SliceOwner {
             writer: WRITER,
-            manager: "endpointslicemirroring-controller.k8s.io",
+            manager: MANAGER,
             service: key.clone(),
             reference: controller_reference("v1", "Endpoints", meta),
             labels: meta.labels.clone().unwrap_or_default(),

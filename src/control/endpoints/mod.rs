@@ -9,6 +9,7 @@ mod members;
 mod mirror;
 mod packing;
 mod slices;
+mod strays;
 #[cfg(test)]
 mod tests;
 mod whole;
@@ -16,10 +17,12 @@ mod whole;
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 pub use mirror::EndpointsMirror;
 pub(super) use packing::{EndpointGroup, SliceOwner};
 pub use slices::EndpointSlices;
+pub(super) use strays::StraySlices;
 pub(super) use whole::DesiredEndpoints;
 pub use whole::{LeftoverEndpoints, WholeEndpoints};
 
@@ -57,6 +60,16 @@ fn services_selecting_pod(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let services = cache.in_namespace::<Service>(&change.key.namespace);
     let services = services.filter(|(_, service)| selects_pod(service));
     services.map(|(key, _)| key.clone()).collect()
+}
+
+/// The Services that a changed slice names now, or named before the change.
+pub(super) fn services_of_slice(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
+    let slice = cache.get::<EndpointSlice>(&change.key);
+    let current = slice.and_then(|slice| slice.metadata.labels.as_ref());
+    let label_maps = current.into_iter().chain(&change.labels_before);
+    let names = label_maps.filter_map(|labels| labels.get(SERVICE_NAME_LABEL));
+    let keys = names.map(|name| ObjectKey::new(&change.key.namespace, name));
+    keys.collect()
 }
 
 /// The labels for a Service's slices and Endpoints: the Service's labels, plus [`HEADLESS`] if it has no cluster IP.

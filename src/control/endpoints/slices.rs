@@ -14,7 +14,10 @@ use crate::claim::owners;
 use crate::patches::controller_reference;
 use crate::{Controller, Outcome, ReconcileError};
 
-const WRITER: Writer = Writer {
+pub(super) const NAME: &str = "endpointslice-controller";
+/// The value of its slices' label `managed-by`.
+pub(super) const MANAGER: &str = "endpointslice-controller.k8s.io";
+pub(super) const WRITER: Writer = Writer {
     user: "system:kagero:endpointslice-controller",
 };
 
@@ -24,7 +27,7 @@ pub struct EndpointSlices;
 
 impl Controller for EndpointSlices {
     fn name(&self) -> &'static str {
-        "endpointslice-controller"
+        NAME
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
@@ -70,7 +73,7 @@ impl Controller for EndpointSlices {
         }
         let owner = SliceOwner {
             writer: WRITER,
-            manager: "endpointslice-controller.k8s.io",
+            manager: MANAGER,
             service: key.clone(),
             reference: controller_reference("v1", "Service", &service.metadata),
             labels,

@@ -42,13 +42,14 @@ fn set_ready(world: &mut World, name: &str, is_ready: bool) {
     world.merge(&path, json!({"status": {"conditions": [condition]}}));
 }
 
-fn controllers() -> [Box<dyn Controller>; 5] {
+fn controllers() -> [Box<dyn Controller>; 6] {
     [
         Box::new(EndpointSlices),
         Box::new(WholeEndpoints),
         Box::new(EndpointsMirror),
         Box::new(GarbageCollector::<EndpointSlice>::default()),
         Box::new(LeftoverEndpoints),
+        Box::new(StraySlices),
     ]
 }
 
@@ -510,4 +511,39 @@ fn slices_tell_an_ingress_whether_a_pod_is_on_its_way() {
     assert!(!awaits_pod(&mut world));
     set_ready(&mut world, "p1", false);
     assert!(awaits_pod(&mut world));
+}
+
+#[test]
+fn a_copy_of_a_controllers_slice_goes_and_a_users_slice_stays() {
+    let mut world = World::new();
+    for (name, service, manager) in [
+        ("copy", "web", super::slices::MANAGER),
+        ("mirrored", "plain", mirror::MANAGER),
+        ("users", "web", "example.com"),
+        ("without-selector", "plain", super::slices::MANAGER),
+    ] {
+        let labels = json!({SERVICE_NAME_LABEL: service, MANAGED_BY: manager});
+        let meta = json!({"name": name, "namespace": "default", "labels": labels});
+        let slice = json!({"metadata": meta, "addressType": "IPv4", "endpoints": []});
+        world.create("endpointslices.discovery.k8s.io", slice);
+    }
+    settle(&mut world);
+    let names = |world: &World| world.names::<EndpointSlice>();
+    assert_eq!(names(&world), ["copy", "users", "without-selector"]);
+
+    // Backup tools restore Services after their slices.
+    create_service(&mut world, "web", json!({}));
+    create_service(&mut world, "plain", json!({"selector": null}));
+    let change = Change {
+        kind_prefix: Service::KIND_PREFIX.into(),
+        key: key("web"),
+        uid: String::new(),
+        owners: Vec::new(),
+        is_deleted_or_deleting: false,
+        deletion_progressed: false,
+        labels_before: None,
+    };
+    assert_eq!(StraySlices.keys_for(&change, &world.cache), [key("copy")]);
+    world.settle(&[&StraySlices]);
+    assert_eq!(names(&world), ["users", "without-selector"]);
 }

@@ -4,6 +4,7 @@
 //! owners still exist? As an owner: can the object's finalizer be removed? A dependent is deleted only by the
 //! controller of its own kind.
 
+mod stand_in;
 #[cfg(test)]
 mod tests;
 
@@ -107,7 +108,7 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
         };
         let meta = object.meta();
         if meta.deletion_timestamp.is_some() {
-            remove_owner_finalizer::<T>(cache, key, meta, &mut outcome);
+            remove_finalizers::<T>(cache, key, meta, &mut outcome);
         }
         if outcome.writes.is_empty() {
             delete_or_detach_dependent::<T>(cache, key, meta, &mut outcome);
@@ -117,7 +118,8 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
 }
 
 /// Removes an owner's `orphan` or `foregroundDeletion` finalizer once the owner has no dependents left to wait for.
-fn remove_owner_finalizer<T: Cached>(
+/// Also removes the finalizer of a program for which Kagero stands in.
+fn remove_finalizers<T: Cached>(
     cache: &Cache,
     key: &ObjectKey,
     meta: &ObjectMeta,
@@ -130,11 +132,13 @@ fn remove_owner_finalizer<T: Cached>(
         let blocks_owner = |r: &OwnerReference| r.block_owner_deletion == Some(true);
         has_finalizer(meta, FOREGROUND_FINALIZER) && !any_dependent(cache, uid, &blocks_owner)
     };
-    if !can_finalize {
-        return;
+    let mut ended = Vec::from_iter(stand_in::finalizer::<T>(cache, key, meta));
+    if can_finalize {
+        ended.extend([ORPHAN_FINALIZER, FOREGROUND_FINALIZER]);
     }
-    let patch = remove_finalizers_patch(meta, &[ORPHAN_FINALIZER, FOREGROUND_FINALIZER]);
-    outcome.write(WRITER.patch::<T>(key, patch));
+    if ended.iter().any(|name| has_finalizer(meta, name)) {
+        outcome.write(WRITER.patch::<T>(key, remove_finalizers_patch(meta, &ended)));
+    }
 }
 
 /// Deletes an object if each of its owners is gone or is being deleted in the foreground. Otherwise, removes the
@@ -167,7 +171,7 @@ fn delete_or_detach_dependent<T: Cached>(
         return;
     }
     // As in Kubernetes, an object that is already being deleted is not deleted again. A second deletion could add a
-    // finalizer, `remove_owner_finalizer` would remove that finalizer, and the two steps would repeat forever.
+    // finalizer, `remove_finalizers` would remove that finalizer, and the two steps would repeat forever.
     if meta.deletion_timestamp.is_some() {
         return;
     }

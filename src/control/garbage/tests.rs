@@ -9,6 +9,7 @@ use kagero_resource::ObjectKey;
 use kagero_resource::cache::Partial;
 use serde_json::{Value, json};
 
+use crate::namespace::EMPTYING_DELAY;
 use crate::world::{Reconcile, World, template};
 use crate::{Bootstrap, Controller, DEPENDENTS_MAX, controllers};
 
@@ -281,6 +282,7 @@ fn the_pods_of_a_namespace_are_deleted_before_its_other_objects() {
     let spec = json!({"containers": [{"name": "c", "image": "i"}]});
     world.create("pods", json!({"metadata": meta, "spec": spec}));
     world.delete("namespaces//mine", "Background");
+    world.advance_clock(EMPTYING_DELAY.unsigned_abs());
     settle(&mut world);
     let namespace = ObjectKey::new("", "mine");
     assert!(
@@ -309,6 +311,7 @@ fn a_namespace_that_cannot_be_deleted_says_what_is_left() {
     let meta = json!({"name": "a", "namespace": "mine", "finalizers": ["example.com/hold"]});
     world.create("configmaps", json!({"metadata": meta}));
     world.delete("namespaces//mine", "Background");
+    world.advance_clock(EMPTYING_DELAY.unsigned_abs());
     settle(&mut world);
     world.advance_clock(Duration::from_secs(5));
     settle(&mut world);
@@ -340,6 +343,7 @@ fn a_recreated_namespace_contains_none_of_its_earlier_objects() {
         json!({"metadata": {"name": "s", "namespace": "mine"}, "spec": spec}),
     );
     world.delete("namespaces//mine", "Background");
+    world.advance_clock(EMPTYING_DELAY.unsigned_abs());
     for _ in 0..2 {
         settle(&mut world);
         world.remove_terminating_pods();
@@ -445,4 +449,43 @@ fn a_terminating_object_that_waits_for_another_finalizer_is_not_deleted_again() 
         settle(&mut world);
     }
     assert!(world.names::<Partial<ConfigMap>>().is_empty());
+}
+
+#[test]
+fn another_clusters_finalizer_ends_where_kagero_stands_in_for_its_program() {
+    const BALANCER: &str = "service.kubernetes.io/load-balancer-cleanup";
+    const PROVISIONER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
+    let service = |class: Option<&str>| json!({"spec": {"type": "LoadBalancer", "loadBalancerClass": class, "ports": [{"port": 80}]}});
+    let volume = |provisioner: &str| {
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "hostPath": {"path": "/a"}});
+        json!({"metadata": {"annotations": {"pv.kubernetes.io/provisioned-by": provisioner}}, "spec": spec})
+    };
+    let (range, class) = (
+        json!({"spec": {"cidrs": ["10.96.0.0/24"]}}),
+        json!({"driverName": "a.example", "parameters": {"a": "b"}}),
+    );
+    #[rustfmt::skip]
+    let table = [
+        ("services/default/a", service(None), BALANCER, true),
+        ("services/default/a", service(Some("a.example/b")), BALANCER, false),
+        ("services/default/a", service(None), "a.example/hold", false),
+        ("configmaps/default/a", json!({}), BALANCER, false),
+        ("servicecidrs.networking.k8s.io//a", range, "networking.k8s.io/service-cidr-finalizer", true),
+        ("persistentvolumes//a", volume("rancher.io/local-path"), PROVISIONER, true),
+        ("persistentvolumes//a", volume("a.example"), PROVISIONER, false),
+        ("volumeattributesclasses.storage.k8s.io//a", class, "kubernetes.io/vac-protection", true),
+        ("resourceclaims.resource.k8s.io/default/a", json!({"spec": {}}), "resource.kubernetes.io/delete-protection", true),
+    ];
+    for (key, mut object, finalizer, ends) in table {
+        let mut world = World::new();
+        let (kind_prefix, name) = kagero_resource::cache::split_key(key).unwrap();
+        let meta =
+            json!({"name": name.name, "namespace": name.namespace, "finalizers": [finalizer]});
+        json_patch::merge(&mut object, &json!({ "metadata": meta }));
+        world.create(kind_prefix, object);
+        settle(&mut world);
+        world.delete(key, "Foreground");
+        settle(&mut world);
+        assert_eq!(world.get(key).is_none(), ends, "{key} with {finalizer}");
+    }
 }

@@ -306,3 +306,23 @@ fn services_that_add_each_others_port_keep_their_own() {
         assert_one_event(&world, event);
     }
 }
+
+#[test]
+fn a_local_load_balancer_follows_slices_that_others_write() {
+    let mut world = World::new();
+    for (node, address) in [("n1", "10.0.0.1"), ("n2", "10.0.0.2")] {
+        let addresses = json!([{"type": "InternalIP", "address": address}]);
+        create_node(&mut world, node, addresses, json!({}));
+    }
+    let spec = json!({"externalTrafficPolicy": "Local", "selector": null});
+    create_service(&mut world, "web", spec, json!({}));
+    let labels = json!({"kubernetes.io/service-name": "web"});
+    let slice = json!({
+        "metadata": {"name": "mine", "namespace": "default", "labels": labels},
+        "addressType": "IPv4",
+        "endpoints": [{"addresses": ["10.42.1.2"], "nodeName": "n2"}],
+    });
+    world.create("endpointslices.discovery.k8s.io", slice);
+    world.settle(&[&LoadBalancers]);
+    assert_eq!(ingress_ips(&world, "web"), ["10.0.0.2"]);
+}

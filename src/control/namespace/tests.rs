@@ -25,6 +25,7 @@ fn world() -> World {
     held_meta["finalizers"] = json!(["example.com/hold"]);
     world.create("configmaps", json!({ "metadata": held_meta }));
     world.delete(NAMESPACE_KEY, "Background");
+    world.advance_clock(EMPTYING_DELAY.unsigned_abs());
     world
 }
 
@@ -99,9 +100,36 @@ fn finalizers_beyond_the_limit_are_counted_but_not_listed() {
         world.create("configmaps", json!({ "metadata": meta }));
     }
     world.delete(NAMESPACE_KEY, "Background");
+    world.advance_clock(EMPTYING_DELAY.unsigned_abs());
     world.settle(&[&NamespaceDeletion]);
     world.advance_clock(Duration::from_secs(3));
     world.settle(&[&NamespaceDeletion]);
     let (_, message) = conditions(&world).pop().unwrap();
     assert!(message.ends_with(", 5 more"), "{message}");
+}
+
+#[test]
+fn objects_stay_for_five_seconds_and_another_programs_finalizer_keeps_the_namespace() {
+    let mut world = World::new();
+    let spec = json!({"finalizers": ["example.com/hold"]});
+    world.create(
+        "namespaces",
+        json!({"metadata": {"name": "shop"}, "spec": spec}),
+    );
+    let meta = json!({"name": "a", "namespace": "shop"});
+    world.create("configmaps", json!({ "metadata": meta }));
+    world.delete(NAMESPACE_KEY, "Background");
+    world.advance_clock(Duration::from_secs(4));
+    let key = ObjectKey::new("", "shop");
+    let outcome = NamespaceDeletion.reconcile(&world.cache, &key, world.now, &mut world.entropy);
+    let wait = Outcome {
+        writes: Vec::new(),
+        requeue_after: Some(Duration::from_secs(1)),
+    };
+    assert_eq!(outcome.unwrap(), wait);
+
+    world.advance_clock(Duration::from_secs(1));
+    world.settle(&[&NamespaceDeletion]);
+    assert!(world.get("configmaps/shop/a").is_none());
+    assert_eq!(world.get(NAMESPACE_KEY).unwrap()["spec"], spec);
 }

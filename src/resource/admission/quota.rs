@@ -199,7 +199,15 @@ pub fn shared_address(ingress: &Ingress) -> Option<String> {
 fn claim_usage(claim: &PersistentVolumeClaim) -> Amounts {
     let spec = claim.spec.as_ref();
     let requests = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
-    let storage = requests.and_then(|requests| Quantity::parse(&requests.get("storage")?.0).ok());
+    // A driver may have grown the volume for a request that was lowered since.
+    let allocated = claim
+        .status
+        .as_ref()
+        .and_then(|status| status.allocated_resources.as_ref());
+    let sizes = [requests, allocated].into_iter().flatten();
+    let storage = sizes
+        .filter_map(|amounts| Quantity::parse(&amounts.get("storage")?.0).ok())
+        .max();
     let class = spec.and_then(|spec| spec.storage_class_name.as_deref());
     let class = class.filter(|class| !class.is_empty());
     let mut used = Amounts::new();

@@ -87,7 +87,7 @@ pub struct Conflict {
 }
 
 impl Managers {
-    /// Reads `managedFields`. Entries that cannot be read are left out.
+    /// Reads `managedFields`. Entries that cannot be read are left out, and so are all but the last of one owner.
     pub fn read(fields: &Value) -> Self {
         let entries = fields.as_array().into_iter().flatten().take(ENTRIES_MAX);
         let entry = |entry: &Value| {
@@ -105,7 +105,18 @@ impl Managers {
                 fields: FieldSet::read(&entry["fieldsV1"]),
             })
         };
-        Self(entries.filter_map(entry).collect())
+        let mut kept: Vec<Entry> = Vec::new();
+        for entry in entries.filter_map(entry) {
+            let owner = Writer {
+                manager: &entry.manager,
+                api_version: &entry.api_version,
+                subresource: &entry.subresource,
+                now: Timestamp::UNIX_EPOCH,
+            };
+            kept.retain(|earlier| !earlier.belongs_to(owner, entry.operation));
+            kept.push(entry);
+        }
+        Self(kept)
     }
 
     /// Whether there are no managers.

@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kagero_store::Record;
 
-use super::{Cache, Cached, ObjectKey, decode, nodes, pod_decoding, pods, ports};
+use super::{
+    Cache, Cached, ObjectKey, SERVICE_NAME_LABEL, decode, nodes, pod_decoding, pods, ports,
+};
 
 /// Gives access to the parts of an object that the cache indexes. Most kinds have no such parts.
 pub(super) trait Indexed: Cached {
@@ -48,6 +51,16 @@ impl Indexed for ReplicaSet {
 impl Indexed for Deployment {
     fn template(&self) -> Option<&PodTemplateSpec> {
         Some(&self.spec.as_ref()?.template)
+    }
+}
+
+impl Indexed for EndpointSlice {
+    fn update_indexes(cache: &mut Cache, key: &Arc<ObjectKey>, versions: [Option<&Self>; 2]) {
+        let services = versions.map(|slice| {
+            let labels = slice?.metadata.labels.as_ref()?;
+            labels.get(SERVICE_NAME_LABEL).map(String::as_str)
+        });
+        cache.slices_by_service.update(key, services);
     }
 }
 

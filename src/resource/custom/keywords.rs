@@ -172,7 +172,11 @@ impl Kind {
             ),
             Number => (value.is_number(), "a number"),
             Object(_) | Schema => (value.is_object(), "an object"),
-            // The parser of schemas checks the forms of a `SchemaOr`.
+            SchemaOr([_, Keyword(_, _, One, _)]) => (
+                value.is_object() || value.is_boolean(),
+                "an object, true or false",
+            ),
+            // The parser of schemas checks the other forms of a `SchemaOr`.
             Json | SchemaOr(_) => return None,
         };
         (!fits && !value.is_null()).then_some(expected)

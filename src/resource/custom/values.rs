@@ -416,7 +416,7 @@ impl Checker<'_> {
 }
 
 /// The expected type, if the value has a different one.
-fn type_mismatch(value: &Value, schema: &Schema) -> Option<&'static str> {
+pub(super) fn type_mismatch(value: &Value, schema: &Schema) -> Option<&'static str> {
     if schema.int_or_string {
         let has_expected_type = value.is_string() || value.is_i64() || value.is_u64();
         return (!has_expected_type).then_some("integer,string");

@@ -24,7 +24,8 @@ pub mod info;
 mod ingress;
 mod job;
 mod lease;
-mod namespace;
+#[doc(hidden)]
+pub mod namespace;
 mod network_policy;
 mod node;
 mod pod;

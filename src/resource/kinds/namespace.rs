@@ -55,7 +55,7 @@ pub(super) const KIND: Kind = Kind {
 };
 
 /// The finalizer that keeps a deleted namespace until it is empty.
-const FINALIZER: &str = "kubernetes";
+pub const FINALIZER: &str = "kubernetes";
 
 /// Adds a label with the namespace's name, so that label selectors can choose namespaces by name.
 fn add_name_label(object: &mut Value) {

@@ -135,7 +135,7 @@ pub(super) const KIND: Kind = Kind {
                 defaults::pod::set_divisors(&mut new["spec"]);
             }
         },
-        validate: |object, causes| validate::pod::check_spec(&object["spec"], "spec", causes),
+        validate: validate::pod::check,
         validate_update: pod_update::check,
         ..Rules::DEFAULT
     },

@@ -33,12 +33,16 @@ pub(super) const ADDRESS_KEY_PREFIX: &str = "ipaddresses.networking.k8s.io//";
 /// The store key of an allocated node port is this prefix, followed by the port number.
 pub(super) const NODE_PORT_KEY_PREFIX: &str = "nodeports//";
 
+/// The label, and its value, of the IPAddresses that are written together with their Services.
+const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
+const MANAGER: &str = "ipallocator.k8s.io";
+
 /// The addresses and ports that are allocated or released when a Service is written.
 #[derive(Debug, Default)]
 pub(super) struct AllocationChanges {
     /// The store keys to create, each with its value.
     allocated: Vec<(String, Bytes)>,
-    /// The store keys to delete.
+    /// The store keys that must be absent afterwards.
     released: Vec<String>,
 }
 
@@ -56,6 +60,9 @@ impl AllocationChanges {
             });
             transaction.operations.push(Operation::Put { key, value });
         }
+        transaction.operations.retain(
+            |operation| !matches!(operation, Operation::Put { key, .. } if self.released.contains(key)),
+        );
         transaction.operations.extend(deletions(self.released));
     }
 }
@@ -73,7 +80,7 @@ fn deletions(keys: impl IntoIterator<Item = String>) -> impl Iterator<Item = Ope
 }
 
 /// Allocates the addresses and node ports that a valid Service still needs, and sets them in its spec. `current` is the
-/// stored version of the Service, if any. Does nothing for objects of other kinds.
+/// stored version of the Service, if any. Of the other kinds, only an IPAddress causes a change: see [`release_copy`].
 ///
 /// # Errors
 /// 422 if a requested address or port is taken or out of range; 500 if no address or port is free.
@@ -84,7 +91,7 @@ pub(super) fn allocate(
     inputs: &mut PlanInputs<'_>,
 ) -> Result<AllocationChanges, Status> {
     if ctx.kind.built_in_kind() != "Service" {
-        return Ok(AllocationChanges::default());
+        return Ok(release_copy(ctx, service));
     }
     let old_keys = current.map_or_else(BTreeSet::new, |current| allocated_keys(ctx.kind, current));
     let mut causes = Causes::default();
@@ -116,6 +123,23 @@ pub(super) fn allocate(
             .collect(),
         released: old_keys.difference(&new_keys).cloned().collect(),
     })
+}
+
+/// Releases an IPAddress that has the allocator's label although its Service has another address, or does not exist. It
+/// is a copy from another cluster, and would block its address for ever. Kubernetes accepts and deletes it too.
+fn release_copy(ctx: &Context<'_>, object: &Value) -> AllocationChanges {
+    let (mut changes, meta) = (AllocationChanges::default(), &object["metadata"]);
+    if ctx.kind.built_in_kind() == "IPAddress"
+        && meta["labels"][MANAGED_BY] == MANAGER
+        && service_using(ctx.view, ctx.kind, object).is_none()
+    {
+        let name = meta["name"].as_str().unwrap_or_default();
+        changes.released.push(ctx.kind.key(None, name));
+        ctx.warn(format!(
+            "no Service has the address {name}, so this IPAddress is not kept; to reserve the address, leave out the label {MANAGED_BY}"
+        ));
+    }
+    changes
 }
 
 /// The keys of all addresses and ports that are allocated to an object.
@@ -153,7 +177,7 @@ fn allocation_record(key: &str, service: &Value, inputs: &mut PlanInputs<'_>) ->
         &service["metadata"]["namespace"],
         &service["metadata"]["name"],
     );
-    let owner = json!({"group": "", "resource": "services", "namespace": namespace, "name": name});
+    let owner = json!({"resource": "services", "namespace": namespace, "name": name});
     let Some(address) = key.strip_prefix(ADDRESS_KEY_PREFIX) else {
         return codec::encode(&json!({"metadata": {}, "parentRef": owner}));
     };
@@ -168,7 +192,7 @@ fn allocation_record(key: &str, service: &Value, inputs: &mut PlanInputs<'_>) ->
             "generation": 1,
             "labels": {
                 "ipaddress.kubernetes.io/ip-family": family,
-                "ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io",
+                MANAGED_BY: MANAGER,
             },
         },
         "spec": {"parentRef": owner},

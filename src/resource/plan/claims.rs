@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::super::cache::storage::default_class;
 use super::super::kinds::registry;
-use super::super::validate::Causes;
+use super::super::request::Status;
+use super::super::validate::storage::requested_size;
 use super::Context;
 
 const STORAGE_CLASS_KEY_PREFIX: &str = "storageclasses.storage.k8s.io/";
@@ -27,18 +28,17 @@ pub(super) fn set_default_storage_class(ctx: &Context<'_>, object: &mut Value) {
     }
 }
 
-/// Rejects a change of a claim's size if its StorageClass does not allow expansion.
+/// Refuses a client's larger request if the claim's StorageClass does not allow expansion.
 pub(super) fn check_expansion(
     ctx: &Context<'_>,
     new: &Value,
     current: &Value,
-    causes: &mut Causes,
-) {
-    let requested_size = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].clone();
+) -> Result<(), Status> {
     if ctx.kind.built_in_kind() != "PersistentVolumeClaim"
-        || requested_size(new) == requested_size(current)
+        || ctx.request.is_internal()
+        || requested_size(new) <= requested_size(current)
     {
-        return;
+        return Ok(());
     }
     let class_name = current["spec"]["storageClassName"].as_str();
     let class_kind = registry::find("storage.k8s.io", "v1", "storageclasses");
@@ -49,6 +49,7 @@ pub(super) fn check_expansion(
     if class.is_none_or(|class| class["allowVolumeExpansion"] != true) {
         let detail = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must \
                       support resize";
-        causes.forbidden("spec.resources.requests.storage", detail);
+        return Err(Status::forbidden(ctx.kind, ctx.name()?, detail));
     }
+    Ok(())
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use super::super::custom;
+use super::super::custom::{self, wrong_types};
 use super::super::kinds::registry::KindInfo;
 use super::super::request::Status;
 use super::super::schema;
@@ -76,9 +76,39 @@ impl Context<'_> {
         let bytes_max = super::OBJECT_BYTES_MAX + super::STATUS_RESERVE_BYTES;
         super::check_size(min_encoded_bytes(&decoded.object), bytes_max)?;
         self.refuse_long_lists(&decoded.object)?;
+        let find = |object: &Value| match self.kind.rules.custom {
+            Some(resource) => wrong_types::in_embedded_metadata(object, resource.schema()),
+            None if self.kind.built_in_kind() == "CustomResourceDefinition" => {
+                wrong_types::in_definition(object)
+            }
+            None => None,
+        };
+        if let Some(why) = self.first_wrong_type(&decoded.object, find)? {
+            return Err(undecodable(&expected_type, &why));
+        }
         let warning = drop_repeated_owners(&mut decoded.object["metadata"]);
         decoded.warnings.extend(warning);
         Ok(decoded)
+    }
+
+    /// What `find` says of a client's object. If the stored object has a wrong type too, it is left to the validation,
+    /// which refuses only new ones.
+    fn first_wrong_type(
+        &self,
+        object: &Value,
+        find: impl Fn(&Value) -> Option<String>,
+    ) -> Result<Option<String>, Status> {
+        let Some(why) = find(object).filter(|_| !self.request.is_internal()) else {
+            return Ok(None);
+        };
+        let exists = |name: &str| {
+            self.view
+                .get(&self.kind.key(self.namespace(), name))
+                .is_some()
+        };
+        let is_known = self.request.name.as_deref().is_some_and(exists)
+            && find(&self.load_stored()?.object).is_some();
+        Ok((!is_known).then_some(why))
     }
 
     /// Refuses a client's object with too long a list before defaults are added. The validation would refuse it too,
@@ -113,6 +143,10 @@ impl Context<'_> {
         super::check_size(min_encoded_bytes(&config), super::OBJECT_BYTES_MAX)?;
         let problems = match self.kind.rules.custom {
             Some(resource) => {
+                let find = |it: &Value| wrong_types::in_configuration(it, resource.schema());
+                if let Some(why) = self.first_wrong_type(&config, find)? {
+                    return Err(schema_mismatch(self, &why));
+                }
                 let mut object = config.clone();
                 let mut problems = normalize_metadata(&mut object["metadata"]);
                 problems.extend(unknown_field_problems(resource.prune(&mut object)));
@@ -311,18 +345,7 @@ fn apply_field_validation(
             &causes,
         ));
     }
-    let (kind, version) = (
-        expected_type.kind,
-        expected_type
-            .api_version
-            .rsplit('/')
-            .next()
-            .unwrap_or_default(),
-    );
-    let refuse = |why: &str| {
-        let message = format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}");
-        Err(Status::bad_request(message))
-    };
+    let refuse = |why: &str| Err(undecodable(expected_type, why));
     if let Some(type_problem) = problems
         .iter()
         .find(|problem| problem.kind == ProblemKind::WrongType)
@@ -341,6 +364,14 @@ fn apply_field_validation(
         "Ignore" => Ok(Vec::new()),
         _ => Ok(unknown_field_messages),
     }
+}
+
+fn undecodable(expected_type: &ExpectedType<'_>, why: &str) -> Status {
+    let ExpectedType { api_version, kind } = expected_type;
+    let version = api_version.rsplit('/').next().unwrap_or_default();
+    Status::bad_request(format!(
+        "{kind} in version {version:?} cannot be handled as a {kind}: {why}"
+    ))
 }
 
 /// The HTTP status of a failed patch.

@@ -146,6 +146,10 @@ pub(super) fn check(
     stored: Option<&Value>,
     causes: &mut Causes,
 ) {
+    causes.own(|causes| check_totals(ctx, object, stored, causes));
+}
+
+fn check_totals(ctx: &Context<'_>, object: &Value, stored: Option<&Value>, causes: &mut Causes) {
     if ctx.kind.built_in_kind() == "ConfigMap" {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         if ctx.kind.key(ctx.namespace(), name) == rbac::REVOKED_KEY {

@@ -100,25 +100,12 @@ pub(super) fn apply_patch(
     patch_type: PatchType,
     body: &Value,
 ) -> Result<Value, Status> {
-    reject_server_side_apply(patch_type)?;
     Ok(patch::apply_owned(
         schema::root(api_version, kind),
         current,
         patch_type,
         body,
     )?)
-}
-
-/// Rejects server-side apply. This affects only the subresource `scale`, because all other server-side applies are
-/// handled earlier. A `Scale` has no fields that several field managers could own.
-fn reject_server_side_apply(patch_type: PatchType) -> Result<(), Status> {
-    if patch_type == PatchType::Apply {
-        return Err(Status::unsupported_media_type(
-            "server-side apply (application/apply-patch+yaml) is not served here; accepted media types include: \
-             application/json-patch+json, application/merge-patch+json, application/strategic-merge-patch+json",
-        ));
-    }
-    Ok(())
 }
 
 /// Whether the patch requires a specific revision of the object.

@@ -16,8 +16,7 @@ const DEFAULT_PREEMPTION_POLICY: &str = "PreemptLowerPriority";
 pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
     match ctx.kind.built_in_kind() {
         "Pod" => set_priority(ctx, object),
-        "PriorityClass" => check_single_default(ctx, object),
-        _ => Ok(()),
+        _ => check_single_default(ctx, object, &Value::Null),
     }
 }
 
@@ -84,8 +83,16 @@ fn default_class(ctx: &Context<'_>) -> Option<Value> {
     defaults.min_by_key(|class| class["value"].as_i64())
 }
 
-fn check_single_default(ctx: &Context<'_>, class: &Value) -> Result<(), Status> {
-    if class["globalDefault"] != true {
+/// Refuses a PriorityClass that becomes a second default. `stored` is null for a new object.
+pub(super) fn check_single_default(
+    ctx: &Context<'_>,
+    class: &Value,
+    stored: &Value,
+) -> Result<(), Status> {
+    if ctx.kind.built_in_kind() != "PriorityClass"
+        || class["globalDefault"] != true
+        || stored["globalDefault"] == true
+    {
         return Ok(());
     }
     let name = class["metadata"]["name"].as_str().unwrap_or_default();

@@ -3,13 +3,15 @@
 //! - In a Node: the pod range, and the annotations and the label that describe the node's Kagero process.
 //! - In a PersistentVolumeClaim: the annotations that track the volume's data while that data moves to another node.
 //! - In a Pod: the annotation that ties it to its node.
+//! - In a stored ServiceCIDR: the annotations with facts about the cluster, which a restore from another would overwrite.
 
 use serde_json::Value;
 
 use super::super::cache::nodes::{CONTACT, INCARNATION, NO_RUNTIME, REGISTRAR};
 use super::super::cache::pods::TIED;
 use super::super::cache::storage::{FORMER_NODE, RECLAIM_POLICY, RESTORE};
-use super::{Context, pod_range};
+use super::super::version::ReportedVersion;
+use super::{Context, TOKENS_ANNOTATION, pod_range};
 
 /// The prefix of the user names of Kagero's own controllers. No other user can have such a name.
 const CONTROLLER_USER_PREFIX: &str = "system:kagero:";
@@ -29,6 +31,9 @@ pub(super) fn reset_protected_fields(
             &[RESTORE, FORMER_NODE, RECLAIM_POLICY]
         }
         "Pod" if !user.starts_with(CONTROLLER_USER_PREFIX) => &[TIED],
+        "ServiceCIDR" if stored.is_some() && !user.starts_with(CONTROLLER_USER_PREFIX) => {
+            &[ReportedVersion::ANNOTATION, TOKENS_ANNOTATION]
+        }
         _ => return Vec::new(),
     };
     let mut warnings = Vec::new();

@@ -2,6 +2,7 @@
 
 mod admission;
 mod admission_work;
+mod codes;
 mod create;
 mod custom;
 mod delete;

@@ -15,7 +15,7 @@ use super::escalation;
 use super::unsupported_fields;
 use super::{
     Context, StoredObject, admission, allocation, certificates, claims, create, definitions,
-    kind_limits, managed_fields, pod_range, registration, tolerations, webhooks,
+    kind_limits, managed_fields, pod_range, priority, registration, tolerations, webhooks,
 };
 
 /// Metadata that clients cannot change.
@@ -143,8 +143,6 @@ pub(super) fn replace(
     let mut causes = new_errors(ctx, &object, current);
     forbid_new_finalizers(&object, current, &mut causes);
     (rules.validate_update)(&object, current, &mut causes);
-    // Checks a PersistentVolumeClaim that asks for more storage.
-    claims::check_expansion(ctx, &object, current, &mut causes);
     let unsupported_warnings =
         unsupported_fields::check(ctx.kind, &object, Some(current), &mut causes);
     let mistake_warnings =
@@ -154,12 +152,14 @@ pub(super) fn replace(
     if !causes.is_empty() && !ctx.request.is_internal() {
         return Err(Status::invalid(ctx.kind, ctx.name()?, &causes));
     }
+    claims::check_expansion(ctx, &object, current)?;
+    priority::check_single_default(ctx, &object, current)?;
     escalation::check(ctx, &object, Some(current))?;
     certificates::check_attest_permission(ctx, &object)?;
     let admission_result = admission::admit(ctx, &object, Some(current), inputs)?;
     let allocations = allocation::allocate(ctx, &mut object, Some(current), inputs)?;
-    webhooks::validate(ctx, &object, current)?;
     bump_generation(ctx, &mut object, current);
+    webhooks::validate(ctx, &object, current)?;
     let mut warnings = decoded.warnings;
     warnings.extend(unsupported_warnings);
     warnings.extend(mistake_warnings);

@@ -36,7 +36,7 @@ impl Status {
         }
     }
 
-    fn with_details(mut self, mut details: Map<String, Value>) -> Self {
+    pub(crate) fn with_details(mut self, mut details: Map<String, Value>) -> Self {
         details.values_mut().for_each(shorten_texts);
         if let Some(Value::Array(causes)) = details.get_mut("causes") {
             let mut bytes = 0;
@@ -173,8 +173,11 @@ impl Status {
         Self::new(415, "UnsupportedMediaType", message)
     }
 
-    /// 422: the object is not valid; `causes` lists the fields and reasons.
+    /// 422: the object is not valid; `causes` lists the fields and reasons. It is 403 if Kubernetes would accept the object.
     pub fn invalid(kind: &KindInfo<'_>, name: &str, causes: &Causes) -> Self {
+        if !causes.is_empty() && !causes.has_shared() {
+            return Self::forbidden(kind, name, &causes.to_string());
+        }
         Self::invalid_as(kind.group, kind.kind, name, causes)
     }
 

@@ -136,8 +136,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Finds the unknown keywords in a definition's schema. Wrong types are left to `custom/mistakes.rs`, because a stored
-    /// definition may have them.
+    /// Finds the unknown keywords in a definition's schema. Wrong types are left to `custom/wrong_types.rs`, because a
+    /// stored definition may have them.
     fn check_keywords(&mut self, schema: &Value) {
         keywords::inspect(schema, self.path(), &mut |path, problem| {
             if matches!(problem, keywords::Problem::Unknown) && !self.has_max_problems() {

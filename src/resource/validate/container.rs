@@ -18,10 +18,11 @@ pub(super) type VolumeNames = BTreeSet<String>;
 const PATH_BYTES_MAX: usize = 4_096;
 
 /// Fields that the downward API offers as environment variables.
-const DOWNWARD_FIELDS: [&str; 9] = [
+const DOWNWARD_FIELDS: [&str; 10] = [
     "metadata.name",
     "metadata.namespace",
     "metadata.uid",
+    "spec.host",
     "spec.nodeName",
     "spec.serviceAccountName",
     "status.hostIP",
@@ -37,13 +38,7 @@ pub(super) fn check_container(
     volumes: &VolumeNames,
     causes: &mut Causes,
 ) {
-    let image = container["image"].as_str().unwrap_or_default();
-    if image.is_empty() {
-        causes.required(format!("{path}.image"), "");
-    } else if image.trim() != image {
-        let detail = "must not have leading or trailing whitespace";
-        causes.invalid(format!("{path}.image"), &json!(image), detail);
-    }
+    require_text(container, path, "image", causes);
     check_one_of(
         container,
         path,
@@ -246,7 +241,8 @@ fn check_mounts(container: &Value, path: &str, volumes: &VolumeNames, causes: &m
         } else if is_root_directory(mount_path) {
             // Kubernetes' API server accepts such a mount, but its container runtime refuses the mount later.
             let detail = "must not be the container's root directory";
-            causes.invalid(format!("{path}.mountPath"), &json!(mount_path), detail);
+            let path = format!("{path}.mountPath");
+            causes.own(|causes| causes.invalid(path, &json!(mount_path), detail));
         }
         for field in ["mountPath", "subPath"] {
             check_path_length(mount, &path, field, causes);
@@ -336,11 +332,6 @@ mod tests {
     fn images_and_ports_are_validated() {
         assert_errors(&[
             ("image", json!(""), "c.image: Required value"),
-            (
-                "image",
-                json!(" i"),
-                "c.image: Invalid value: \" i\": must not have leading or trailing whitespace",
-            ),
             (
                 "imagePullPolicy",
                 json!("Maybe"),

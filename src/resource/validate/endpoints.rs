@@ -32,7 +32,8 @@ pub(crate) fn endpoints(object: &Value, causes: &mut Causes) {
                 check_hostname(entry, &path, causes);
             }
         }
-        check_ports(subset, &path, causes);
+        let is_slice = false;
+        check_ports(subset, &path, is_slice, causes);
     }
 }
 
@@ -64,7 +65,8 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
     }
     // The number of ports is not checked here, because all ports of any Service must fit into a slice. Only the general
     // limit for lists (`ITEMS_MAX`) applies.
-    check_ports(object, "", causes);
+    let is_slice = true;
+    check_ports(object, "", is_slice, causes);
 }
 
 /// Validates an update of an EndpointSlice.
@@ -100,7 +102,8 @@ fn check_hostname(object: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn check_ports(object: &Value, path: &str, causes: &mut Causes) {
+/// Kubernetes accepts any number in a slice, and a repeated name in Endpoints.
+fn check_ports(object: &Value, path: &str, is_slice: bool, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (path, port) in items_with_paths(object, path, "ports") {
         let name = port["name"].as_str().unwrap_or_default();
@@ -108,9 +111,13 @@ fn check_ports(object: &Value, path: &str, causes: &mut Causes) {
             check_name(causes, format!("{path}.name"), name, names::dns_label_error);
         }
         if !seen.insert(name) {
-            causes.duplicate(format!("{path}.name"), &json!(name));
+            causes.own_if(!is_slice && !name.is_empty(), |causes| {
+                causes.duplicate(format!("{path}.name"), &json!(name));
+            });
         }
-        check_port_number(&port["port"], &format!("{path}.port"), causes);
+        causes.own_if(is_slice, |causes| {
+            check_port_number(&port["port"], &format!("{path}.port"), causes);
+        });
         check_one_of(port, &path, "protocol", &PROTOCOLS, causes);
         if let Some(protocol) = non_empty_str(&port["appProtocol"]) {
             let path = format!("{path}.appProtocol");

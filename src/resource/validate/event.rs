@@ -49,7 +49,7 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
         && object["metadata"]["finalizers"] != Value::Array(Vec::new())
     {
         let detail = "events expire, so nothing can keep them";
-        causes.forbidden("metadata.finalizers", detail);
+        causes.own(|causes| causes.forbidden("metadata.finalizers", detail));
     }
 }
 

@@ -57,7 +57,9 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
     for field in ["namespace", "name"] {
         let path = format!("spec.service.{field}");
         match non_empty_str(&service[field]) {
-            Some(name) => check_name(causes, &path, name, names::dns_subdomain_error),
+            Some(name) => {
+                causes.own(|causes| check_name(causes, &path, name, names::dns_subdomain_error));
+            }
             None => causes.required(path, ""),
         }
     }

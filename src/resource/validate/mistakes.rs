@@ -27,7 +27,7 @@ use crate::schema;
 /// Adds the mistakes that `request` introduces to `causes`, and returns a warning for each mistake that is tolerated.
 /// `before` is the stored object, if this is an update.
 ///
-/// Does nothing if `causes` already has errors: the rules rely on the other validation, also for limits on sizes.
+/// Does nothing if `causes` already gives 422: the rules rely on the other validation, also for limits on sizes.
 pub(crate) fn check(
     kind: &KindInfo<'_>,
     request: &Request,
@@ -36,7 +36,7 @@ pub(crate) fn check(
     causes: &mut Causes,
 ) -> Vec<String> {
     let is_controller = request.is_internal() && request.user != MANIFESTS_USER;
-    if is_controller || !causes.is_empty() || kind.rules.custom.is_some() {
+    if is_controller || causes.has_shared() || kind.rules.custom.is_some() {
         return Vec::new();
     }
     // The object may have been translated from the request's version.

@@ -19,7 +19,7 @@ use super::storage::check_pvc_spec;
 use super::volume;
 use super::{Causes, check_labels, check_name};
 use crate::request::names;
-use crate::schema::json::non_empty_str;
+use crate::schema::json::{items, non_empty_str};
 
 /// The largest `activeDeadlineSeconds`, as in Kubernetes.
 const DEADLINE_SECONDS_MAX: i64 = i32::MAX as i64;
@@ -29,6 +29,29 @@ const HOSTNAME_BYTES_MAX: usize = 64;
 
 /// The longest name of a sysctl (a kernel setting), as in Kubernetes.
 const SYSCTL_BYTES_MAX: usize = 253;
+
+/// Validates a `v1 Pod`.
+pub(crate) fn check(object: &Value, causes: &mut Causes) {
+    let spec = &object["spec"];
+    check_spec(spec, "spec", causes);
+    for list in ["containers", "initContainers", "ephemeralContainers"] {
+        for (index, container) in items(&spec[list]).iter().enumerate() {
+            if let Some(detail) = padded_image_error(container) {
+                causes.invalid(
+                    format!("spec.{list}[{index}].image"),
+                    &container["image"],
+                    detail,
+                );
+            }
+        }
+    }
+}
+
+/// A template may have such an image, as a placeholder that another program replaces.
+pub(super) fn padded_image_error(container: &Value) -> Option<&'static str> {
+    let image = container["image"].as_str()?;
+    (image.trim() != image).then_some("must not have leading or trailing whitespace")
+}
 
 /// Validates the `PodSpec` at `path`.
 pub(crate) fn check_spec(spec: &Value, path: &str, causes: &mut Causes) {

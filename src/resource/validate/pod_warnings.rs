@@ -16,6 +16,9 @@ const RESOURCES_IN_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 
 /// Adds warnings about the container at `path` to `warnings`.
 pub(crate) fn check_container(container: &Value, path: impl Display, warnings: &mut Vec<String>) {
+    if let Some(detail) = super::pod::padded_image_error(container) {
+        warnings.push(format!("{path}.image: {detail}, or its pods are refused"));
+    }
     for field in ["limits", "requests"] {
         for name in RESOURCES_IN_BYTES {
             let amount = container["resources"][field][name].as_str();

@@ -306,7 +306,7 @@ fn check_annotations(object: &Value, causes: &mut Causes) {
     let path = |name: &str| format!("metadata.annotations[{name}]");
     let choices = ["all", "node"];
     if let Some(other) = text(LISTEN_ON).filter(|text| !choices.contains(text)) {
-        causes.not_supported(path(LISTEN_ON), &json!(other), &choices);
+        causes.own(|causes| causes.not_supported(path(LISTEN_ON), &json!(other), &choices));
     }
     let spec = &object["spec"];
     let is_used =

@@ -60,7 +60,14 @@ pub(crate) fn ip_address(object: &Value, causes: &mut Causes) {
 /// Validates a change of an IPAddress.
 pub(crate) fn ip_address_update(new: &Value, current: &Value, causes: &mut Causes) {
     let parent = &new["spec"]["parentRef"];
-    if *parent != current["spec"]["parentRef"] {
+    // Release 0.2.0 stores the address of a Service with an empty `group`, which decoding removes.
+    let differs = |field: &&str| {
+        non_empty_str(&parent[field]) != non_empty_str(&current["spec"]["parentRef"][field])
+    };
+    if ["group", "resource", "namespace", "name"]
+        .iter()
+        .any(differs)
+    {
         causes.invalid("spec.parentRef", parent, "field is immutable");
     }
 }

@@ -150,11 +150,8 @@ pub(crate) fn claim(object: &Value, causes: &mut Causes) {
             .iter()
             .any(|allowed| follow_value == allowed)
     {
-        causes.not_supported(
-            format!("metadata.annotations[{FOLLOW_PODS}]"),
-            follow_value,
-            &FOLLOW_PODS_VALUES,
-        );
+        let path = format!("metadata.annotations[{FOLLOW_PODS}]");
+        causes.own(|causes| causes.not_supported(path, follow_value, &FOLLOW_PODS_VALUES));
     }
 }
 
@@ -170,13 +167,29 @@ pub(crate) fn check_pvc_spec(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Validates a change of a PersistentVolumeClaim. The size of a bound claim may grow. `volumeName` and
-/// `storageClassName` may be set once, because controllers fill them in later. All other fields of the spec are
-/// immutable.
+/// The size that a claim asks for.
+pub(crate) fn requested_size(claim: &Value) -> Option<Quantity> {
+    size_in(&claim["spec"]["resources"]["requests"])
+}
+
+fn size_in(amounts: &Value) -> Option<Quantity> {
+    Quantity::parse(amounts["storage"].as_str()?).ok()
+}
+
+/// Validates a change of a PersistentVolumeClaim. A bound claim may ask for any size above its capacity, so that a
+/// request which is too large can be corrected. `volumeName` and `storageClassName` may be set once, because
+/// controllers fill them in later. All other fields of the spec are immutable.
 pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
     let is_bound = current["status"]["phase"] == "Bound";
+    let (new_size, old_size) = (requested_size(new), requested_size(current));
+    let capacity = size_in(&current["status"]["capacity"]);
     let (new, current) = (&new["spec"], &current["spec"]);
     let mut new_immutable_fields = new.clone();
+    if new_size.is_some() && new_size == old_size {
+        // The unit may differ.
+        new_immutable_fields["resources"]["requests"]["storage"] =
+            current["resources"]["requests"]["storage"].clone();
+    }
     for field in ["volumeName", "storageClassName"] {
         // Only an unset field may be filled in. An explicit "" counts as set.
         if non_empty_str(&current[field]).is_none() && current[field] != "" {
@@ -195,12 +208,7 @@ pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
                       bound claims";
         return causes.forbidden("spec", detail);
     }
-    let requested_bytes = |spec: &Value| {
-        let text = spec["resources"]["requests"]["storage"].as_str();
-        text.and_then(|text| Quantity::parse(text).ok())
-            .map(Quantity::value)
-    };
-    if requested_bytes(new) < requested_bytes(current) {
+    if new_size < old_size && new_size <= capacity {
         causes.forbidden("spec.resources.requests.storage", SHRINK_ERROR);
     }
 }
@@ -308,8 +316,7 @@ fn check_access_modes(spec: &Value, path: &str, causes: &mut Causes) {
 
 fn check_storage_size(amounts: &Value, path: &str, causes: &mut Causes) {
     let text = &amounts["storage"];
-    let quantity = text.as_str().and_then(|text| Quantity::parse(text).ok());
-    if quantity.is_none_or(|quantity| quantity.is_negative() || quantity.value() == 0) {
+    if size_in(amounts).is_none_or(|quantity| quantity.is_negative() || quantity.value() == 0) {
         causes.invalid(
             format!("{path}[storage]"),
             text,
@@ -374,7 +381,7 @@ mod tests {
     #[test]
     fn a_bound_claim_may_grow_but_not_change_otherwise() {
         let mut bound_claim = claim_with(&json!({"volumeName": "v", "storageClassName": "c"}));
-        bound_claim["status"] = json!({"phase": "Bound"});
+        bound_claim["status"] = json!({"phase": "Bound", "capacity": {"storage": "1Gi"}});
         let with_size = |size: &str| json!({"volumeName": "v", "storageClassName": "c", "resources": {"requests": {"storage": size}}});
         let update_errors =
             |new: &Value, current: &Value| errors_from(|causes| claim_update(new, current, causes));

@@ -56,7 +56,7 @@ fn forbid_hash_label(
         let detail = format!(
             "may not select by the label {label}: each {labelled_object} gets its own value for this label"
         );
-        causes.invalid("spec.selector", &spec["selector"], &detail);
+        causes.own(|causes| causes.invalid("spec.selector", &spec["selector"], &detail));
     }
 }
 

@@ -19,6 +19,7 @@ from pathlib import Path
 
 import intended
 from clusters import RUN, Server, created, discover, each, servers
+from copies import copies
 from custom_resources import custom, policies
 from kinds import defaults, discovery, mistakes, updates
 from options import requests
@@ -26,8 +27,11 @@ from stories import controllers
 from verdicts import VERDICTS, results
 
 PARTS = {
-    part.__name__: part for part in (discovery, controllers, defaults, mistakes, updates, custom, policies, requests)
+    part.__name__: part
+    for part in (discovery, controllers, defaults, mistakes, updates, custom, policies, requests, copies)
 }
+# These run last and alone, in this order: their Nodes, ranges and quotas would disturb the other parts.
+ALONE = ["copies", "updates"]
 AGREEMENT_MIN = 0.98
 
 
@@ -37,10 +41,10 @@ def ask(options):
     try:
         for server in servers:
             server.namespace(RUN)
-        # `updates` runs last and alone: its Nodes and quotas would disturb the other parts.
-        each(lambda name: PARTS[name](options), [name for name in options.only if name != "updates"], 3)
-        if "updates" in options.only:
-            updates(options)
+        each(lambda name: PARTS[name](options), [name for name in options.only if name not in ALONE], 3)
+        for name in ALONE:
+            if name in options.only:
+                PARTS[name](options)
     finally:
         each(lambda item: item[0].send("DELETE", item[1]), created[::-1])
 
@@ -76,7 +80,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("kubeconfigs", nargs=2, help="of Kubernetes, then of Kagero")
     parser.add_argument("--sample", type=int, default=0, help="how many generated mistakes and updates; 0 for all")
-    parser.add_argument("--seed", type=int, default=1, help="draws that sample")
+    parser.add_argument("--seed", type=int, default=1, help="draws that sample, and the sequences of `copies`")
     parser.add_argument("--only", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--list", type=Path, help="write all differences to this file, also the intended ones")
     options = parser.parse_args()

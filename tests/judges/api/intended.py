@@ -10,6 +10,7 @@ INTENDED = {
     "cel-cost": [r"accepts\t(cel|schemas)\tdefinition with .*estimated rule cost exceeds budget"],
     "cel-lenient": [r"accepts\tcel\tdefinition with (math\.greatest|cel\.bind)"],
     "claim-condition": [r"differs\tcontrollers\tclaims: PersistentVolumeClaim\t([^;]*kagero\.dev/Bound[^;]*(; |$))+$"],
+    "client-errors": [r"wording\tlists\t\?watch=1&resourceVersion=a"],
     "daemon-template-generation": [
         r"differs\t(controllers\tdaemon: \w+|defaults\tDaemonSet#\d)\t([^;]*template.generation[^;]*(; |$))+$",
         r"differs\tdefaults\tDaemonSet#\d\t[^;]*f:metadata(\.f:annotations\.\.)?: {} / absent$",
@@ -34,8 +35,6 @@ INTENDED = {
         r"accepts\trequests\tAccept: application/\*",
         r"accepts\t(mistakes|updates)\tHorizontalPodAutoscaler#1 spec\.behavior\.scaleDown\.(policies|selectPolicy)",
         r'accepts\trequests\tPOST configmaps .*"finalizers": \["plain"\]',
-        r"wording\tlists\t\?watch=1&resourceVersion=a",
-        r"wording\tmistakes\tPod#3 spec\.serviceAccountName",
     ],
     "local-api-services": [
         r"refuses\tdiscovery\t/apis/apiregistration.k8s.io/v1/apiservices/v1.apps",
@@ -46,7 +45,10 @@ INTENDED = {
         r"differs\t\w+\t\S+ (rules|ports)( = \[\]|\.0 removed)\t[^;]*managedFields[^;]*\.f:(rules|ports): {} / absent$",
         r"differs\t\w+\tServiceAccount#1 secrets\.0[^\t]*\t[^;]*managedFields[^;]*: absent / {}$",
     ],
-    "newer-fields": [r"differs\t\w+\tCSINode#\d[^\t]*\t\.status: absent / {}$"],
+    "newer-fields": [
+        r"differs\t\w+\tCSINode#\d[^\t]*\t\.status: absent / {}$",
+        r"refuses\t(mistakes|updates)\tStatefulSet#1 spec\.(template\.spec|volumeClaimTemplates\.0)",
+    ],
     "node-pod-range": [
         r"differs\tdefaults\tNode#1\t[^;]*spec\.(f:)?podCIDR[^;]*$",
         r"\w+\t(updates|mistakes)\tNode#1 spec\.podCIDR",
@@ -57,14 +59,6 @@ INTENDED = {
     ],
     "schema-numbers": [r"accepts\tschemas\t1 for .*multipleOf"],
     "schema-open-maps": [r'differs\tschemas\t.*"additionalProperties": true'],
-    "schema-wrong-type": [
-        r"wording\tmistakes\tCustomResourceDefinition#1 spec.versions.0.schema.*cannot unmarshal",
-        r'wording\tschemas\t.*"labels": {"a": 1}',
-    ],
-    "templates-checked": [
-        r'refuses\t(mistakes|updates)\t\w+#1 \S*template\S*containers\.0\.image = "busybox "',
-        r"refuses\t(mistakes|updates)\tStatefulSet#1 spec\.(template\.spec|volumeClaimTemplates\.0)",
-    ],
     "unconditional-put": [r"accepts\tupdates\t\S+ replaced by its manifest\t.*metadata.resourceVersion"],
     "unusable-values": [
         r'refuses\tmistakes\tAPIService#1 spec\.service\.name(space)? = "Not_Valid!"',

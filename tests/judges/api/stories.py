@@ -1,5 +1,6 @@
 """Controllers. Each story has its own namespace; its objects and the reasons of its Events are compared."""
 
+import contextlib
 import json
 import re
 import threading
@@ -107,16 +108,24 @@ def tell(server, story, steps):
     return seen
 
 
-def controllers(_):
+@contextlib.contextmanager
+def kubelets():
+    """Gives Kubernetes three nodes that pretend to run their pods."""
     stop = threading.Event()
     threading.Thread(target=play_kubelets, args=(servers[0], stop), daemon=True).start()
     wait(lambda: sum(not node["spec"].get("taints") for node in servers[0].get("/api/v1/nodes")["items"]) >= 3)
+    try:
+        yield
+    finally:
+        stop.set()
 
+
+def controllers(_):
     def check(story):
         real, ours = each(lambda server: tell(server, *story), servers)
         for kind in real:
             if real[kind] or ours[kind]:
                 same("events" if kind == "Events" else "controllers", f"{story[0]}: {kind}", real[kind], ours[kind])
 
-    each(check, list(load(STORIES).items())[1:], 14)
-    stop.set()
+    with kubelets():
+        each(check, list(load(STORIES).items())[1:], 14)

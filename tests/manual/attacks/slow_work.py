@@ -121,7 +121,7 @@ def webhooks_that_do_not_select_a_large_namespace(attacker):
     for number in range(10):
         kind = ("validating", "mutating")[number % 2]
         code, _ = attacker.ask("POST", f"{ADMISSION}/{kind}webhookconfigurations", named(f"w{number}", webhooks=hooks))
-        expect(code == (201 if number < 4 else 422), "the limit is not 1,000 webhooks of each kind")
+        expect(code == (201 if number < 4 else 403), "the limit is not 1,000 webhooks of each kind")
     attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 100_000, threads=600, seconds=5)
     expect(attacker.codes[201] > 20, "too few creations succeeded")
 

@@ -160,7 +160,7 @@ def extreme_values(attacker):
         for plural in ("deployments", "statefulsets", "daemonsets"):
             other = f"{plural}{at}"
             attacker.must("POST", f"{APPS}/{plural}", workload(other, minReadySeconds=INT32_MAX - 1, progressDeadlineSeconds=INT32_MAX, ordinals={"start": INT32_MAX - at}))
-            set_status(attacker, f"{APPS}/{plural}/{other}", collisionCount=number, replicas=number, updatedReplicas=-number - 1)
+            set_status(attacker, f"{APPS}/{plural}/{other}", collisionCount=number, replicas=number, updatedReplicas=number)
         attacker.must("POST", "/api/v1/nodes", {"metadata": {"name": name}, "spec": {"taints": [{"key": "k", "effect": "NoExecute", "timeAdded": moment}]}})
         set_status(attacker, f"/api/v1/nodes/{name}", conditions=[ready | {"status": "Unknown"}])
         attacker.must("POST", PODS, {"metadata": {"name": f"on-{name}"}, "spec": pod_spec(nodeName=name, tolerations=[{"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": INT64_MAX}])})

@@ -18,6 +18,7 @@ use kagero_protocol::commit::ProposeError;
 use kagero_protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 use kagero_raft::{Rejected, Term};
 use kagero_resource::plan::{Batch, charged_namespace};
+use kagero_resource::request::PatchType;
 use kagero_resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
 use kagero_store::{Outcome, Revision, View};
 use tokio::time::{Instant, timeout_at};
@@ -175,7 +176,7 @@ impl LeaderClient {
             let planned_at = planned.revision;
             start.get_or_insert(planned_at);
             let reservation = Rc::new(reserve(&self.memory, &requests[0], planned.bytes())?);
-            fill_replies_of_invalid_requests(&planned.answers, replies);
+            fill_replies_of_invalid_requests(requests, &planned.answers, replies);
             let (basis, held) = ((committer, planned_at), (&mut *lock, &reservation));
             let conflicts = self
                 .commit_plans(requests, planned.writes, basis, held, deadline, replies)
@@ -423,14 +424,17 @@ fn node_busy_error() -> Status {
 }
 
 /// Fills in the replies of requests that are invalid regardless of the state (400, 405, 415), and of requests that made
-/// the planner panic (500).
+/// the planner panic (500). A server-side apply may get 400 from an outdated CustomResourceDefinition.
 fn fill_replies_of_invalid_requests(
+    requests: &[Request],
     answers: &[(usize, Result<PlannedReply, Status>)],
     replies: &mut Replies,
 ) {
     for (index, answer) in answers {
         if let Err(status) = answer
             && matches!(status.code, 400 | 405 | 415 | 500)
+            && (status.code != 400
+                || !matches!(requests[*index].verb, Verb::Patch(PatchType::Apply, _)))
         {
             replies[*index] = Some(Err(status.clone()));
         }

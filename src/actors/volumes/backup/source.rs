@@ -17,7 +17,7 @@ use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::{condition, is_ready};
 use kagero_resource::cache::storage::{
     LOCAL_PATH, RESTORE_FROM, START_EMPTY, USE_FOLDER, annotation, class_name, folder_node, phase,
-    volume_name,
+    refers_to_claim, volume_name,
 };
 use kagero_store::View;
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ pub enum Source {
     },
     /// Perhaps a found folder. Holds the question for its user.
     Found(String),
-    /// It asks for a backup that it cannot get, for this reason.
+    /// It asks for a backup or a volume that it cannot get, for this reason.
     Refused(String),
     /// Its folder, on this node, which may come back.
     Silent(String),
@@ -247,6 +247,14 @@ fn with_volume(
     let Some(name) = folder_node(volume).filter(|_| !is_ephemeral(&claim.metadata)) else {
         return Source::Volume;
     };
+    let holder = volume.spec.as_ref().and_then(|it| it.claim_ref.as_ref());
+    if holder.is_some_and(|holder| !refers_to_claim(holder, &claim.metadata)) {
+        return Source::Refused(format!(
+            "its volume {} belongs to another claim, or to an earlier one of this name. Create the claim again without \
+             `volumeName`, or remove the volume's `claimRef` once the other claim is gone",
+            volume.metadata.name.as_deref().unwrap_or_default()
+        ));
+    }
     if let Phase::GivenUp(order) = Phase::of_volume(volume) {
         let backup = order.as_deref().and_then(Backup::parse);
         return backup.map_or(Source::Nothing, Source::Backup);
@@ -346,4 +354,29 @@ fn for_first_folder(view: &View, claim: &PersistentVolumeClaim, record: &ClaimBa
         ),
     };
     Source::Undecided { backup, question }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn another_claims_volume_is_neither_on_its_way_nor_lost() {
+        let claim = json!({"metadata": {"namespace": "copy", "name": "db", "uid": "2"}});
+        let claim: PersistentVolumeClaim = serde_json::from_value(claim).unwrap();
+        let term = json!({"matchExpressions": [{"key": "k", "operator": "In", "values": ["n1"]}]});
+        let volume = json!({
+            "metadata": {"name": "pvc-1", "annotations": {"pv.kubernetes.io/provisioned-by": LOCAL_PATH}},
+            "spec": {
+                "claimRef": {"namespace": "shop", "name": "db", "uid": "1"},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+            },
+        });
+        let (view, volume) = (View::default(), serde_json::from_value(volume).unwrap());
+        let record = ClaimBackups::of(&view, &ObjectKey::new("copy", "db"));
+        let source = with_volume(&view, &claim, &volume, &record);
+        assert!(matches!(source, Source::Refused(_)), "{source:?}");
+    }
 }

@@ -229,7 +229,7 @@ fn an_unsupported_field_causes_a_warning_on_create_update_and_patch() {
     let strict = json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}});
     let patch = json!({"spec": {"template": {"spec": strict}}});
     let refused = cluster.send(&merge("deployments", "d", patch)).unwrap_err();
-    assert_eq!(refused.code, 422);
+    assert_eq!(refused.code, 403);
     let field = "spec.template.spec.securityContext.supplementalGroupsPolicy";
     assert!(refused.message.contains(field));
     let label = json!({"metadata": {"labels": {"a": "b"}}});

@@ -258,7 +258,7 @@ fn a_definition_that_was_stored_with_mistakes_is_served_and_can_change() {
     let schema = json!({"type": "object", "properties": {"spec": spec}});
     let mut request = post("customresourcedefinitions", definition(&schema));
     let mut cluster = Cluster::new();
-    assert_eq!(cluster.send(&request).unwrap_err().code, 422);
+    assert_eq!(cluster.send(&request).unwrap_err().code, 400);
     // Mistakes in manifest files are tolerated, so this stores what an earlier release would have stored.
     request.user = crate::request::MANIFESTS_USER.to_owned();
     cluster.send(&request).unwrap();

@@ -235,7 +235,7 @@ fn the_total_size_of_quotas_in_a_namespace_is_limited() {
     (0..3).for_each(|n| drop(cluster.create("resourcequotas", quota(n))));
     // With a thousand such quotas, one write would rewrite eight megabytes. So their total size is limited.
     let refused = (3..60).find_map(|n| cluster.send(&post("resourcequotas", quota(n))).err());
-    assert_eq!(refused.unwrap().code, 422);
+    assert_eq!(refused.unwrap().code, 403);
 }
 
 #[test]
@@ -351,7 +351,7 @@ fn impersonated_users_share_a_few_queues() {
 fn a_schema_with_malformed_properties_or_defaults_in_metadata_is_refused() {
     let fields = json!({"deletionGracePeriodSeconds": {"type": "integer", "default": 1}});
     for (properties, expected) in [
-        (json!([1]), "must be an object"),
+        (json!([1]), "expected an object"),
         (
             json!({"metadata": {"type": "object", "properties": fields}}),
             "top-level metadata",

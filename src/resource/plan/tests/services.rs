@@ -232,3 +232,42 @@ fn the_total_size_of_service_cidrs_is_limited() {
         .unwrap_err();
     assert!(refused.message.contains("all servicecidrs"), "{refused}");
 }
+
+#[test]
+fn a_copied_ip_address_blocks_nothing_and_a_services_own_takes_a_label() {
+    let mut cluster = Cluster::new();
+    let created = cluster.create("services", service("a", json!({})));
+    let address = created["spec"]["clusterIP"].as_str().unwrap();
+    let label = json!({"metadata": {"labels": {"a": "b"}}});
+    cluster.patched("ipaddresses", address, label);
+    let own = cluster.get("ipaddresses", address).unwrap();
+    assert_eq!(own["metadata"]["labels"]["a"], "b");
+
+    for (name, labels, is_kept) in [
+        ("10.43.0.7", &own["metadata"]["labels"], false),
+        ("10.43.0.8", &json!({"a": "b"}), true),
+    ] {
+        let copy = json!({"metadata": {"name": name, "labels": labels}, "spec": own["spec"]});
+        cluster.create("ipaddresses", copy);
+        assert_eq!(cluster.get("ipaddresses", name).is_some(), is_kept);
+        let claimant = post("services", service("b", json!({"clusterIP": name})));
+        assert_eq!(cluster.plan(&claimant).is_err(), is_kept);
+    }
+}
+
+#[test]
+fn a_restore_from_another_cluster_changes_neither_the_reported_version_nor_the_tokens() {
+    use crate::ReportedVersion;
+    use crate::plan::TOKENS_ANNOTATION;
+
+    let mut cluster = Cluster::new();
+    let annotations = json!({(ReportedVersion::ANNOTATION): "1.36", TOKENS_ANNOTATION: "true"});
+    let meta = json!({"name": "kubernetes", "annotations": annotations});
+    let range = json!({"metadata": meta, "spec": {"cidrs": ["10.43.0.0/16"]}});
+    cluster.create(SERVICE_CIDRS, range);
+    for theirs in [Value::Null, json!({(ReportedVersion::ANNOTATION): "1.34"})] {
+        let change = json!({"metadata": {"annotations": theirs}});
+        let range = cluster.patched(SERVICE_CIDRS, "kubernetes", change);
+        assert_eq!(range["metadata"]["annotations"], annotations);
+    }
+}

@@ -198,7 +198,7 @@ impl Walk<'_> {
             Handling::BlocksPod(_) => self.warn(format!("{path}: {BLOCKS_POD_WARNING}")),
             Handling::Refused(_, why) => {
                 let detail = format!("not served by Kagero yet, and not ignored: {why}");
-                self.causes.forbidden(path, &detail);
+                self.causes.own(|causes| causes.forbidden(path, &detail));
             }
         }
     }

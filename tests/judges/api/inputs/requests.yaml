@@ -1,5 +1,7 @@
 # Method, path below the namespace, body.
 - [POST, configmaps, {metadata: {name: a}}]
+- [POST, configmaps, {metadata: {name: a, resourceVersion: "1"}}]
+- [POST, configmaps, {metadata: {name: z, resourceVersion: "1"}}]
 - [POST, configmaps, {metadata: {name: z, namespace: other}}]
 - [POST, configmaps, {metadata: {name: z, uid: a, creationTimestamp: null, selfLink: /a, deletionTimestamp: "2020-01-01T00:00:00Z"}}]
 - [POST, configmaps, {metadata: {name: z, finalizers: [plain]}}]
