@@ -25,7 +25,7 @@ jobs:
     timeout-minutes: 360
     # The suites need root on Debian. They start containers, whose files cannot lie on an overlay.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --cgroupns host --init --tmpfs /dev/shm:exec,size=8g
       volumes: [/tmp, /var/tmp, /var/lib/kagero, /var/lib/docker]
     steps:
@@ -37,6 +37,10 @@ jobs:
         with:
           micromamba-version: 2.9.0-0
           init-shell: none
+      - name: Install Python and Node.js
+        run: |
+          micromamba create -y -q -p /opt/languages -c conda-forge "python=$(<.python-version)" nodejs=26
+          echo /opt/languages/bin >>"$GITHUB_PATH"
       - name: Prepare the tools
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

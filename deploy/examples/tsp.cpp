@@ -1,6 +1,6 @@
 // A heuristic solver for `kagero batch`: a short round trip through points, by simulated annealing.
 //
-//   c++ -O2 -o tsp tsp.cpp
+//   c++ -std=c++23 -O2 -o tsp tsp.cpp
 //   ./tsp gen 7 > in.txt      the problem of seed 7
 //   ./tsp [STEPS] < in.txt    prints the trip, and its length as the score; lower is better
 //   HEAT=30 ./tsp < in.txt    starts at another temperature than 60

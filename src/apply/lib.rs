@@ -15,6 +15,11 @@
 //!
 //! The objects of a plain `--manifests` folder make no set: [`merge`] writes each on its own.
 
+#![expect(
+    clippy::result_large_err,
+    reason = "`Problem` is released, so it cannot be boxed"
+)]
+
 mod annotations;
 mod api;
 mod checks;

@@ -63,7 +63,6 @@ pub fn account_uid(secret: &ClusterSecret, namespace: &str, name: &str) -> Strin
 
 impl Object {
     /// Reads a document. `origin` names it in messages, as in `web.yaml, document 2`.
-    #[expect(clippy::result_large_err, reason = "an object is as large")]
     pub fn new(origin: impl Into<String>, mut value: Value) -> Result<Self, Problem> {
         let origin = origin.into();
         let reference =

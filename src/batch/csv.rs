@@ -13,12 +13,9 @@ pub fn print_runs(runs: &[PathBuf], has_usage: bool) -> anyhow::Result<()> {
             let mut cells = vec![
                 text_cell(&run.to_string_lossy()),
                 text_cell(&record.case),
-                record
-                    .score
-                    .map(|score| score.to_string())
-                    .unwrap_or_default(),
+                record.score.map_or_default(|score| score.to_string()),
                 record.seconds.to_string(),
-                record.exit.map(|code| code.to_string()).unwrap_or_default(),
+                record.exit.map_or_default(|code| code.to_string()),
                 text_cell(&record.node),
                 text_cell(&record.error.unwrap_or_default()),
             ];
@@ -26,7 +23,7 @@ pub fn print_runs(runs: &[PathBuf], has_usage: bool) -> anyhow::Result<()> {
                 let usage = record.usage;
                 let bytes = usage.memory_bytes.map(|bytes| bytes as f64);
                 let figures = [usage.cpu_seconds, bytes, usage.waited_seconds];
-                cells.extend(figures.map(|one| one.map(|one| one.to_string()).unwrap_or_default()));
+                cells.extend(figures.map(|one| one.map_or_default(|one| one.to_string())));
             }
             // Shorter names first, so that numbers are in order.
             rows.push((position, record.case.len(), cells.join(",") + "\r\n"));

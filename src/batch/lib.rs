@@ -30,7 +30,7 @@ use clap::{ArgMatches, Args, Subcommand};
 pub const EXAMPLES: &str = "Examples:
   kagero batch run --local --each 'in/*.txt' --minimize --scorer 'tools/vis {in} {out}' --out runs/a -- ./solve
   kagero batch run --seeds 0-9999 --runners 100 --env HEAT=5 --out runs/b -- './gen {} | ./solve'
-  kagero batch run --each 'in/*.txt' --image gcc:14 --build 'g++ -O2 -o solve main.cpp' --out runs/c -- ./solve
+  kagero batch run --each 'in/*.txt' --image gcc:16 --build 'g++ -O2 -o solve main.cpp' --out runs/c -- ./solve
   kagero batch run --resume runs/b --failed
   kagero batch compare runs/a runs/c --group-by 1
   kagero batch csv runs/a > a.csv";

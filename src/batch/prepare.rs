@@ -177,7 +177,7 @@ impl RunArgs {
         );
         ensure!(
             self.build.is_none() || self.image.is_some() || self.local,
-            "--build needs a compiler: name an image that has it, as in --image gcc:14, or add --local"
+            "--build needs a compiler: name an image that has it, as in --image gcc:16, or add --local"
         );
         let pattern = self.score.as_deref().unwrap_or(score::PATTERN_DEFAULT);
         Ok(Plan {

@@ -170,7 +170,7 @@ impl LocalCluster {
         let addresses = free_addresses(&*real_env::network(), entropy, port_count).await?;
         let credentials = write_new_secret(&directory.path().join(SECRET_FILE), entropy)?;
         let mut nodes = Vec::new();
-        for (index, ports) in addresses.chunks_exact(PORTS_PER_NODE).enumerate() {
+        for (index, ports) in addresses.as_chunks::<PORTS_PER_NODE>().0.iter().enumerate() {
             let name = format!("n{}", index + 1);
             let runtime_options = RuntimeOptions::in_directory(&directory.path().join(&name));
             nodes.push(LocalNode {

@@ -41,5 +41,5 @@ pub(super) fn secret_of(choice: &ClusterChoice) -> anyhow::Result<(SecretSource,
 /// Empty for a context that `kagero up` has not made.
 pub(super) fn destinations_of(context: &str) -> anyhow::Result<Destinations> {
     let managed = cluster_of(context)?;
-    Ok(managed.map(|it| it.machines).unwrap_or_default())
+    Ok(managed.map_or_default(|it| it.machines))
 }

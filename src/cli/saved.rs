@@ -122,7 +122,7 @@ async fn describe(
     };
     let settings = backup.settings.insert(plain);
     // The first snapshot of a new secret may have values that the former one has sealed.
-    let own_keys = secret.map(SealingKey::all).unwrap_or_default();
+    let own_keys = secret.map_or_default(SealingKey::all);
     let keys = keys::with_former(objects, own_keys).await?;
     for (name, sealed) in sealed {
         match open_value(&sealed_path(&name), &sealed.0, &keys) {

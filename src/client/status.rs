@@ -192,10 +192,7 @@ async fn fetch_overview(client: &Client, cluster: Value) -> anyhow::Result<Overv
 
 /// The `items` of a Kubernetes list.
 pub fn items(list: &Value) -> &[Value] {
-    list["items"]
-        .as_array()
-        .map(Vec::as_slice)
-        .unwrap_or_default()
+    list["items"].as_array().map_or_default(Vec::as_slice)
 }
 
 fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overview {

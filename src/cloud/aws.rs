@@ -494,9 +494,7 @@ fn parse_xml<T: DeserializeOwned>(text: &str) -> Result<T, CloudError> {
 
 /// Parses the error in a failed EC2 response; an empty error if there is none.
 fn parse_error(answer: &web::Answer) -> ApiError {
-    parse_xml::<ErrorResponse>(&answer.body)
-        .map(|response| response.errors.error)
-        .unwrap_or_default()
+    parse_xml::<ErrorResponse>(&answer.body).map_or_default(|response| response.errors.error)
 }
 
 /// Extracts the EC2 instance id from a machine id; `None` for a machine of another cloud.

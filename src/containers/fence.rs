@@ -86,7 +86,7 @@ impl FenceProcess {
     /// The deadlines that were set last in this boot.
     pub fn deadlines(&self) -> io::Result<Deadlines> {
         let orders = read_orders(&self.directory)?;
-        Ok(orders.map(|orders| orders.deadlines).unwrap_or_default())
+        Ok(orders.map_or_default(|orders| orders.deadlines))
     }
 
     /// Replaces the deadlines, and starts the fence if it is needed. Also fails if the last fence has failed.

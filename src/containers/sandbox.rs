@@ -101,7 +101,7 @@ enum HelperMessage {
 impl Sandbox {
     /// The file of the sandbox's network namespace; `None` if the sandbox uses the host's network.
     pub fn network(&self) -> Option<PathBuf> {
-        Some(self.directory.join("net")).filter(|_| !self.description.host_network)
+        (!self.description.host_network).then_some(self.directory.join("net"))
     }
 
     /// The value for `ContainerDescription::namespaces` that makes a container join this sandbox.

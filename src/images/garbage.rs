@@ -107,8 +107,7 @@ impl ImageStore {
             };
             let full_name = name
                 .parse::<Reference>()
-                .map(|name| name.to_string())
-                .unwrap_or_default();
+                .map_or_default(|name| name.to_string());
             let name_count = catalog
                 .names
                 .iter()

@@ -172,16 +172,14 @@ async fn releasing_an_image_updates_its_last_use() {
     let name = format!("{}/a", registry.address);
     pull(&store, &name).await;
     let image = store.acquire(&name, "user").unwrap().unwrap();
-    let long_ago = fs::metadata(directory.path()).unwrap().modified().unwrap()
-        - Duration::from_secs(48 * 3600);
+    let long_ago =
+        fs::metadata(directory.path()).unwrap().modified().unwrap() - Duration::from_hours(48);
     // The store records an image's last use as the modification time of its configuration file.
     let configuration = directory.path().join("configurations").join(image.id.hex());
     let file = fs::File::open(&configuration).unwrap();
     file.set_modified(long_ago).unwrap();
     store.release("user").unwrap();
-    assert!(
-        file.metadata().unwrap().modified().unwrap() > long_ago + Duration::from_secs(47 * 3600)
-    );
+    assert!(file.metadata().unwrap().modified().unwrap() > long_ago + Duration::from_hours(47));
     assert!(store.users().unwrap().is_empty());
     store.release("user").unwrap(); // releasing twice is allowed, as may happen after a crash
 }

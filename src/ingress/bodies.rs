@@ -105,7 +105,7 @@ impl ClientBody {
     pub(crate) fn new(body: BoxedBody, bytes_max: Option<u64>) -> Self {
         let is_empty = body.is_end_stream();
         Self {
-            unread_body: Arc::new(Mutex::new(Some(body).filter(|_| !is_empty))),
+            unread_body: Arc::new(Mutex::new((!is_empty).then_some(body))),
             is_empty,
             bytes_max,
             progress: UploadProgress::new(),

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kagero_outbound::certified_key;
-use rustls::crypto::ring::default_provider;
+use kagero_outbound::tls_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -78,7 +78,7 @@ pub fn self_signed() -> Result<Arc<CertifiedKey>, CertificateError> {
     let generated = rcgen::generate_simple_self_signed(names)?;
     let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
     let chain = vec![generated.cert.der().clone()];
-    let certified_key = CertifiedKey::from_der(chain, key.into(), &default_provider());
+    let certified_key = CertifiedKey::from_der(chain, key.into(), &tls_provider());
     certified_key
         .map(Arc::new)
         .map_err(CertificateError::KeyMismatch)

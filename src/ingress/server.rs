@@ -17,9 +17,9 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use hyper::{Request, Response, StatusCode};
+use kagero_outbound::tls_provider;
 use kagero_suspicion::Suspects;
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::server::{Acceptor, ResolvesServerCertUsingSni};
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, copy, sink, split};
@@ -305,7 +305,7 @@ struct PortServer {
 /// What all TLS connections share, such as the cache of sessions. Each handshake adds its protocol and certificates.
 fn shared_tls_config() -> Result<ServerConfig, rustls::Error> {
     Ok(
-        ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        ServerConfig::builder_with_provider(Arc::new(tls_provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new())),

@@ -208,7 +208,7 @@ impl SpoolReader {
         self.reading = None;
         let (piece, open) = result?;
         self.bytes_left -= piece.len();
-        self.file.open = Some(open).filter(|_| self.bytes_left > 0);
+        self.file.open = (self.bytes_left > 0).then_some(open);
         Poll::Ready(Ok(piece.into()))
     }
 }

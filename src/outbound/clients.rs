@@ -80,5 +80,5 @@ pub fn http2_builder(head_bytes_max: u32) -> h2::client::Builder {
 /// Selects the TLS provider, which reqwest requires once per process.
 pub(crate) fn install_tls_provider() {
     // An error means that a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = crate::tls_provider().install_default();
 }

@@ -109,7 +109,7 @@ impl ProxyRule {
         let matcher = Matcher::builder()
             .all(url)
             .no(hosts.collect::<Vec<_>>().join(","));
-        matcher.build().intercept(target).map(|_| url)
+        matcher.build_lossy().intercept(target).map(|_| url)
     }
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn with_remote_names(url: &str) -> String {
 }
 
 fn parse_proxy(url: &str) -> Option<Intercept> {
-    let matcher = Matcher::builder().all(url).build();
+    let matcher = Matcher::builder().all(url).build_lossy();
     matcher.intercept(&Uri::from_static("https://any"))
 }
 

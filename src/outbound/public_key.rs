@@ -1,7 +1,7 @@
 //! [`PublicKey`]: finds the key in a certificate of any version (RFC 5280, 4.1). rustls reads only version 3, but
 //! `openssl x509 -req` makes version 1.
 
-use rustls::crypto::ring::default_provider;
+use crate::tls_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error};
@@ -16,7 +16,7 @@ pub fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<CertifiedKey, Error> {
-    let key = default_provider().key_provider.load_private_key(key)?;
+    let key = tls_provider().key_provider.load_private_key(key)?;
     let certified = CertifiedKey::new(chain, key);
     let expected = PublicKey::of(certified.end_entity_cert()?)?.info;
     if certified

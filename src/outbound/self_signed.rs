@@ -4,9 +4,9 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::tls_provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
@@ -26,7 +26,7 @@ impl TrustedOrSigned {
             roots.add(root.clone()).map_err(io::Error::other)?;
         }
         let signed =
-            WebPkiServerVerifier::builder_with_provider(roots.into(), default_provider().into());
+            WebPkiServerVerifier::builder_with_provider(roots.into(), tls_provider().into());
         let signed = signed.build().map_err(io::Error::other)?;
         Ok(Self { trusted, signed })
     }

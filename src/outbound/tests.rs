@@ -231,7 +231,9 @@ async fn an_untrusted_certificate_is_told_from_an_expired_one() {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         (params.is_ca, params.not_after) = (is_ca, rcgen::date_time_ymd(last_year, 1, 1));
         let chain = vec![params.self_signed(&key).unwrap().into()];
-        let tls = rustls::ServerConfig::builder()
+        let tls = rustls::ServerConfig::builder_with_provider(crate::tls_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
             .with_no_client_auth()
             .with_single_cert(chain, key.serialize_der().try_into().unwrap());
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls.unwrap()));

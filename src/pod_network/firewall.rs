@@ -560,7 +560,7 @@ pub fn port_field(port: u16) -> [u8; 4] {
 
 /// Encodes a host port as a map key, in the same layout as the key that [`port_key`] loads from a packet.
 pub fn binding_key(binding: Binding) -> Vec<u8> {
-    let address = binding.address.map(octets).unwrap_or_default();
+    let address = binding.address.map_or_default(octets);
     let protocol = [binding.protocol.number(), 0, 0, 0];
     [&address[..], &protocol, &port_field(binding.port)].concat()
 }

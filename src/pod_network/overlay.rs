@@ -57,9 +57,7 @@ impl Overlay {
         own_ipv6: Option<Ipv6Addr>,
     ) -> Result<Self, KernelError> {
         let mut links = Links::open().step("open netlink")?;
-        let address_suffix = own_ipv6
-            .map(|own_ipv6| format!(" of {own_ipv6}"))
-            .unwrap_or_default();
+        let address_suffix = own_ipv6.map_or_default(|own_ipv6| format!(" of {own_ipv6}"));
         let alias = format!("kagero overlay at UDP port {port}{address_suffix}");
         let is_reusable = |link: &Link| link.alias.as_ref() == Some(&alias) && link.mtu == mtu;
         let previous = links.find(VXLAN_DEVICE).step("find the overlay's device")?;

@@ -64,7 +64,7 @@ pub(crate) fn matches_node(pod: &Pod, node: &Node) -> bool {
 
 /// The total weight of the pod's preferred affinity terms that the node does not meet.
 pub(crate) fn missed_preference_weight(pod: &Pod, node: &Node) -> i64 {
-    let terms = pod.spec.as_ref().map(preferred_terms).unwrap_or_default();
+    let terms = pod.spec.as_ref().map_or_default(preferred_terms);
     let missed_terms = terms
         .iter()
         .filter(|term| !matches_term(&term.preference, node));

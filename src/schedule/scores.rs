@@ -51,7 +51,7 @@ pub(super) fn add_neighbour_cost(mut cost: Cost, [affinity_cost, spread_cost]: [
 }
 
 fn untolerated_soft_taints(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
-    let taints = state.node.as_deref().map(taints).unwrap_or_default();
+    let taints = state.node.as_deref().map_or_default(taints);
     let soft_taints = taints.iter().filter(|t| t.effect == "PreferNoSchedule");
     soft_taints.filter(|t| !tolerates(pod_info.pod, t)).count() as i64
 }

@@ -111,10 +111,7 @@ pub struct SetArgs {
 impl SetArgs {
     /// Takes the default of a new tenant out of an option's help: what `set` is not given stays as it is.
     pub fn without_default(option: Arg) -> Arg {
-        let help = option
-            .get_help()
-            .map(ToString::to_string)
-            .unwrap_or_default();
+        let help = option.get_help().map_or_default(ToString::to_string);
         match (option.get_id().as_str(), help.split_once(" [default: ")) {
             ("members", _) => option
                 .help(

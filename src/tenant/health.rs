@@ -70,6 +70,6 @@ pub fn of(status: &ClusterStatus, overview: Option<&Overview>, size: usize) -> H
             .take(PROBLEMS_MAX)
             .map(|it| plain(&it.summary))
             .collect(),
-        last_backup: snapshots.map(|it| plain(&it.time)).unwrap_or_default(),
+        last_backup: snapshots.map_or_default(|it| plain(&it.time)),
     }
 }

@@ -192,7 +192,7 @@ pub fn fingerprints(secret: &ClusterSecret) -> Vec<String> {
 /// The same for the Secret [`SECRET`]; none if it holds no secret.
 pub fn keys_of(object: &Value) -> Vec<String> {
     let secret = decoded(&object["data"][SECRET]).and_then(|it| ClusterSecret::parse(&it).ok());
-    secret.as_ref().map(fingerprints).unwrap_or_default()
+    secret.as_ref().map_or_default(fingerprints)
 }
 
 /// Turns 404 into `None`.

@@ -68,9 +68,8 @@ pub fn resolve(
         !host.runs_only_processes(),
         "the host has --runtime process, which has neither images nor Services: start it as root, or with Docker"
     );
-    let (mut record, old_plan) = stored
-        .map(|(record, plan)| (record.clone(), plan.clone()))
-        .unwrap_or_default();
+    let (mut record, old_plan) =
+        stored.map_or_default(|(record, plan)| (record.clone(), plan.clone()));
     let mut plan = Plan {
         settings: with_defaults(&spec.settings, inputs)?,
         ..inputs.clone()

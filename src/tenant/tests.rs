@@ -78,9 +78,7 @@ fn ports() -> Ports {
 fn create(host: &Host, before: Option<&Tenant>, words: &[&str]) -> anyhow::Result<Tenant> {
     let old_plan = before.map(|it| Plan::from_data(it.plan.to_data()).unwrap());
     let stored = before.map(|it| &it.record).zip(old_plan.as_ref());
-    let mut spec = stored
-        .map(|(record, plan)| adopt(Spec::default(), record, plan))
-        .unwrap_or_default();
+    let mut spec = stored.map_or_default(|(record, plan)| adopt(Spec::default(), record, plan));
     let mut inputs = Plan::from_inputs(old_plan.clone().unwrap_or_default().to_data())?;
     parse::<Options>(words)?.merge(
         &mut spec,

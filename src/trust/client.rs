@@ -170,7 +170,7 @@ mod tests {
     use super::*;
     use crate::{CertificateUsage, ClusterSecret, LeafSpec, Realm};
 
-    const DAY: Duration = Duration::from_secs(86_400);
+    const DAY: Duration = Duration::from_hours(24);
 
     /// A secret with these lines: the current secret, then optionally the previous one. Each is padded to a valid
     /// length.

@@ -242,7 +242,7 @@ mod tests {
             [current_secret.derive("a"), previous_secret.derive("a")]
         );
         assert_eq!(both.fingerprint(), current_secret.fingerprint());
-        assert!(both.split() == [current_secret.clone(), previous_secret]);
+        assert_eq!(both.split(), [current_secret.clone(), previous_secret]);
         assert!(!format!("{current_secret:?}").contains("0123456789"));
         // Existing clusters depend on this value: it must never change.
         assert_eq!(current_secret.fingerprint(), "bcb73d9b");

@@ -31,7 +31,7 @@ const TOKEN_PREFIX: &str = "kagero-join";
 /// The maximum length of a token, in bytes. A typical token has 700 bytes.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// How long a worker's certificate is valid.
-const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
+const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(24);
 /// A certificate's validity starts this long before it is issued, so that members with slow clocks accept it.
 const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
 /// A worker's certificate stores its data in the organisation attributes (`O=`) of its subject. This is the prefix of

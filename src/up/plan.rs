@@ -254,7 +254,7 @@ pub fn remembered<'a>(steps: impl Iterator<Item = &'a Step> + Clone) -> (Setting
 pub fn seeds(machines: &[Facts], removed: Option<&str>) -> Vec<String> {
     let installed = || machines.iter().filter(|it| it.settings.is_some());
     let first = installed().find_map(|it| it.settings.as_ref());
-    let mut seeds = first.map(settings::seeds).unwrap_or_default();
+    let mut seeds = first.map_or_default(settings::seeds);
     seeds.retain(|seed| Some(seed.as_str()) != removed);
     for seed in &mut seeds {
         let address = kagero_client::addresses::ip(seed);

@@ -29,7 +29,6 @@ use kagero_test_support::client::{Answer, Api, WatchStream, get, names, patch, p
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rustls::RootCertStore;
-use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::server::WebPkiClientVerifier;
@@ -81,7 +80,7 @@ impl FrogServer {
         for root in CertificateDer::pem_slice_iter(trusted_cas_pem.as_bytes()) {
             roots.add(root.unwrap()).unwrap();
         }
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(kagero_outbound::tls_provider());
         let client_verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         let (tls, ca_bundle) = server_tls_config(client_verifier.build().unwrap());

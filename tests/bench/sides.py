@@ -102,7 +102,7 @@ def report(measure: Callable[[Path], Figures]) -> None:
     folder = Path(tempfile.mkdtemp())
     try:
         print(json.dumps(measure(folder)))
-    except (Exception, SystemExit):
+    except Exception, SystemExit:
         for log in folder.glob("*.log"):
             print(f"== {log.name}", *log.read_text().splitlines()[-8:], sep="\n", file=sys.stderr)
         raise
@@ -196,7 +196,7 @@ def memory(without: str = "") -> float:
     for process in Path("/proc").glob("[0-9]*"):
         try:
             name, usage = (process / "comm").read_text().strip(), (process / "smaps_rollup").read_text()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue  # It has ended.
         if int(process.name) not in (1, os.getpid()) and name != without:
             by_name.setdefault(name, []).append(int(re.findall(r"\nPss: +(\d+)", usage)[0]) * 1024 / 1e6)

@@ -148,7 +148,10 @@ fn each_case_gets_one_result(runtime: &str) {
         1,
         "5 failed, mean 7,",
     );
-    assert!(project.read(&format!("a/out/{odd_name}")) == large + "shared\n");
+    assert_eq!(
+        project.read(&format!("a/out/{odd_name}")),
+        large + "shared\n"
+    );
     let results = project.results("a");
     for (case, words) in failures {
         assert!(

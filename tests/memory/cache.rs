@@ -262,7 +262,7 @@ fn an_apply_copies_a_deeply_nested_object_only_once() {
     let nest = |inner, _| [("a", inner)].into_iter().collect();
     let object = (0..60).fold(json!("a".repeat(2 << 20)), nest);
     let before = peak_kib();
-    assert!(merge(&object, &object, ValueType::Any) == object);
+    assert_eq!(merge(&object, &object, ValueType::Any), object);
     let added_mib = (peak_kib() - before) >> 10;
     assert!(added_mib < 20, "{added_mib} MiB");
 }

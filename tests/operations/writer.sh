@@ -4,7 +4,7 @@
 source "$(dirname "${BASH_SOURCE[0]}")/applications.sh"
 
 readonly changes="$files/changes"
-readonly WRITER=(/usr/bin/python3 -B "$tools/../operations/writer.py" --keys "$files" --log "$changes")
+readonly WRITER=(python3 -B "$tools/../operations/writer.py" --keys "$files" --log "$changes")
 # A power cut may lose changes of a Lease, so a case with one leaves it out.
 counters=(Secret Lease)
 pause_seconds=0.02

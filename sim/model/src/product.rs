@@ -134,7 +134,10 @@ fn restore(nodes: &Nodes, answers: &[Answer]) -> Option<Decision> {
     };
     let (founder, _) = reunion.founder;
     let end = end(reunion.newest_copy.unwrap_or_default());
-    Some(Decision::Begin(Plan {
+    // A former member with a newer log stops the restore (`survivors.rs`).
+    let mut summaries = answers.iter().filter_map(|it| it.summary);
+    let is_newest = end.index > 0 && summaries.all(|it| it.end <= end);
+    is_newest.then_some(Decision::Begin(Plan {
         coordinator: id(founder),
         grant: Grant {
             epoch: reunion.latest.epoch as u8 + 1,
@@ -146,14 +149,6 @@ fn restore(nodes: &Nodes, answers: &[Answer]) -> Option<Decision> {
         is_lossless: reunion.is_lossless,
         is_intact: reunion.is_intact,
     }))
-    // A former member with a newer log stops the restore (`survivors.rs`).
-    .filter(|_| {
-        end.index > 0
-            && answers
-                .iter()
-                .filter_map(|it| it.summary)
-                .all(|it| it.end <= end)
-    })
 }
 
 fn go_on(nodes: &Nodes, answers: &[Answer], replicas: Processes) -> Option<Decision> {

@@ -29,8 +29,7 @@ pub(super) fn describe_cluster(
         leader: members
             .iter()
             .find(|m| m.role == "leader")
-            .map(|m| m.name.clone())
-            .unwrap_or_default(),
+            .map_or_default(|m| m.name.clone()),
         voters_wanted,
         revision: view.revision(),
         keys: view.len() as u64,
@@ -66,8 +65,8 @@ fn describe_member(raft_status: &Status, id: PeerId, contact: Option<Contact>) -
         name: contact.map_or_else(|| "?".to_owned(), |c| c.name.clone()),
         // An incarnation is one process of a node, and is identified by its Raft id.
         incarnation: id.to_string(),
-        address: contact.map(|c| c.address.clone()).unwrap_or_default(),
-        api: contact.map(|c| c.api.clone()).unwrap_or_default(),
+        address: contact.map_or_default(|c| c.address.clone()),
+        api: contact.map_or_default(|c| c.api.clone()),
         role: role(raft_status, id).to_owned(),
         matched,
         lag: raft_status.last.saturating_sub(matched),

@@ -61,9 +61,7 @@ pub fn reporting_node(report: &RecoveryReport) -> ListedNode {
         name: report.process.name.clone(),
         address: report.process.address.clone(),
         machine_id: report.process.machine.clone(),
-        boot_id: Contact::decode(&report.contact)
-            .map(|contact| contact.boot_id)
-            .unwrap_or_default(),
+        boot_id: Contact::decode(&report.contact).map_or_default(|contact| contact.boot_id),
     }
 }
 

@@ -309,7 +309,7 @@ impl Disk {
             let addresses = voters.iter().map(|voter| voter.address.clone());
             memory.remembered.addresses.extend(addresses);
             memory.remembered.members = Some(Members {
-                position: memory.copy.map(|copy| copy.position).unwrap_or_default(),
+                position: memory.copy.map_or_default(|copy| copy.position),
                 voters,
                 ..Members::default()
             });

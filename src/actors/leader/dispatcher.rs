@@ -438,7 +438,7 @@ impl Handler<CacheCompleted> for Dispatcher {
             {
                 let own = status.configuration.contacts.get(&status.id);
                 let own = own.and_then(|bytes| Contact::decode(bytes).ok());
-                leading.leader_address = own.map(|own| own.address).unwrap_or_default();
+                leading.leader_address = own.map_or_default(|own| own.address);
                 leading.cluster = Some(cluster);
                 this.update_sessions(ctx);
                 this.follow_failovers(ctx);

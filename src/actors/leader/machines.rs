@@ -229,9 +229,7 @@ impl MachineKeeper {
         let cache = self.leading.as_ref().filter(|_| self.is_leading);
         let cache = cache.map(|leading| &leading.cache);
         let now = self.deps.clock.wall_time();
-        let unready = cache
-            .map(|cache| unready_nodes(cache, now))
-            .unwrap_or_default();
+        let unready = cache.map_or_default(|cache| unready_nodes(cache, now));
         let has_pools = !self.deps.options.pools.is_empty();
         let (cloud, leadership_id) = (self.deps.cloud.clone(), self.leadership_id);
         let me = ctx.address();

@@ -12,7 +12,7 @@ use super::{Grant, Wish};
 use crate::types::Uid;
 
 /// A resource is forgotten once its plug-in has been away so long, and no pod asks for it. The kubelet waits as long.
-const ABSENCE_MAX: Duration = Duration::from_secs(5 * 60);
+const ABSENCE_MAX: Duration = Duration::from_mins(5);
 /// The most devices of one resource. Some plug-ins offer one for each MiB of a card's memory.
 const DEVICES_MAX: usize = 1 << 18;
 /// A message names so many unhealthy devices.

@@ -49,8 +49,7 @@ impl Agent {
     pub fn volume_needs(&self, now: Duration) -> Option<impl Fn(&str) -> Need> {
         let need_of = move |uid: &str| {
             let pod = self.pods.get(uid);
-            pod.map(|pod| pod.need(self.halt_deadline.is_some(), now))
-                .unwrap_or_default()
+            pod.map_or_default(|pod| pod.need(self.halt_deadline.is_some(), now))
         };
         (self.has_inventory && self.full_set_leader.is_some()).then_some(need_of)
     }

@@ -276,7 +276,7 @@ fn eviction_message(
         let resources = container.resources.as_ref();
         let request = resources.and_then(|all| all.requests.as_ref()?.get(name));
         let request = request.and_then(|request| Quantity::parse(&request.0).ok());
-        let request = request.map(Quantity::value).unwrap_or_default();
+        let request = request.map_or_default(Quantity::value);
         let used = usage_of(&container.name).filter(|used| *used > request)?;
         Some(format!(
             "Container {} was using {}, request is {}, has larger consumption of {name}. ",

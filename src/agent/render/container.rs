@@ -134,7 +134,7 @@ fn sysctls(spec: &PodSpec) -> BTreeMap<String, String> {
 fn domain(spec: &PodSpec, namespace: &str) -> String {
     let subdomain = spec.subdomain.as_deref().filter(|name| !name.is_empty());
     let full = |name| format!("{name}.{namespace}.svc.{CLUSTER_DOMAIN}");
-    subdomain.map(full).unwrap_or_default()
+    subdomain.map_or_default(full)
 }
 
 /// Chooses the pod's user namespace from `hostUsers`. If it is unset, the node decides, unless the pod needs the host's

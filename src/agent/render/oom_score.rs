@@ -50,5 +50,5 @@ pub(super) fn oom_score(context: &Context<'_>, container: &Container) -> i32 {
 fn memory_request(resources: Option<&ResourceRequirements>) -> u64 {
     let requests = resources.and_then(|resources| resources.requests.as_ref());
     let memory = requests.and_then(|requests| Quantity::parse(&requests.get("memory")?.0).ok());
-    memory.map(Quantity::value).unwrap_or_default()
+    memory.map_or_default(Quantity::value)
 }

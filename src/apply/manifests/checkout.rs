@@ -158,7 +158,7 @@ impl Checkout {
     pub(super) fn value(&self, path: &str) -> Value {
         let text = self.inputs.get(path).and_then(|it| yaml::decode(it).ok());
         let file = text.and_then(|text| yaml::file(&text, Scalars::Text).ok());
-        file.map(|file| file.value).unwrap_or_default()
+        file.map_or_default(|file| file.value)
     }
 
     pub(super) fn kustomization_in(&self, folder: &str) -> Option<String> {

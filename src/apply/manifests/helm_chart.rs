@@ -182,9 +182,7 @@ fn values_of<'a>(
     );
     for source in items(&spec["valuesSecrets"]) {
         let name = text(&source["name"]);
-        let mut secret = find("Secret", name)?
-            .map(|it| it.value().clone())
-            .unwrap_or_default();
+        let mut secret = find("Secret", name)?.map_or_default(|it| it.value().clone());
         encode_string_data(&mut secret);
         for key in items(&source["keys"]).iter().map(text) {
             let content = secret["data"][key]

@@ -479,9 +479,7 @@ impl Demo {
             }
             reason = reason.or_else(|| poller.warning.clone());
             self.progress.set_wait_reason(reason.as_deref());
-            let reason = reason
-                .map(|reason| format!("; {reason}"))
-                .unwrap_or_default();
+            let reason = reason.map_or_default(|reason| format!("; {reason}"));
             let problem = format!("{running_count} of {}{reason}", self.pods);
             if problems.should_give_up(now) {
                 return Err(Unmet::Failed(anyhow!("no pod can run: {problem}")));

@@ -38,7 +38,7 @@ pub(super) async fn check(node: Option<&Preview>, peers: &[Peer]) -> Vec<Finding
         findings.push(check_overlayfs(&release).unwrap_or_else(Finding::unchecked));
     }
     if runtime != RuntimeChoice::Process {
-        let transports = node.map(|node| transports(node, peers)).unwrap_or_default();
+        let transports = node.map_or_default(|node| transports(node, peers));
         findings.push(match run_blocking(move || try_kernel(&transports)).await {
             Ok(Ok(())) => Finding::fine("a trial of the pods' network works"),
             Ok(Err(lack)) => Finding::fault(format!("{lack}: {REMEDY}")),

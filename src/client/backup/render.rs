@@ -47,7 +47,7 @@ pub(super) fn list(marked: &MarkedList) -> String {
             claim,
             backup.time.to_string(),
             backup.object.clone(),
-            kind.map(kind_text).unwrap_or_default(),
+            kind.map_or_default(kind_text),
             mark.unwrap_or_default(),
         ]);
     }

@@ -119,7 +119,7 @@ impl Plugin {
     /// The errors do not quote the output, which may hold a credential.
     fn parse(&self, output: &[u8]) -> anyhow::Result<Grant> {
         let answer = kagero_resource::schema::document::from_yaml(output);
-        let answer = answer.map(|document| document.value).unwrap_or_default();
+        let answer = answer.map_or_default(|document| document.value);
         let version = &self.request["apiVersion"];
         ensure!(
             answer["apiVersion"] == *version,

@@ -186,7 +186,7 @@ pub(crate) fn text(value: &Value) -> Option<String> {
 
 /// The elements of a list that may be absent.
 pub(crate) fn elements(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
+    list.as_array().map_or_default(Vec::as_slice)
 }
 
 /// Reads the file that the setting `key` names. It must not be empty.

@@ -42,9 +42,7 @@ fn mode_and_address(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
     // This annotation tells other nodes how to reach the node. It includes the mode.
     let contact = node["metadata"]["annotations"][CONTACT].as_str();
     let contact = contact.and_then(|text| Contact::decode(text.as_bytes()).ok());
-    let mode = contact
-        .map(|contact| contact.pod_network.mode)
-        .unwrap_or_default();
+    let mode = contact.map_or_default(|contact| contact.pod_network.mode);
     Some((mode, address["address"].as_str()?.parse().ok()?))
 }
 

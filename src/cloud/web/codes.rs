@@ -34,10 +34,8 @@ fn has_xml_code(body: &str, codes: &[&str]) -> bool {
     let mut is_in_code = false;
     loop {
         is_in_code = match reader.read_event() {
-            Ok(Event::Start(tag)) => tag.local_name().as_ref() == b"Code",
-            Ok(Event::Text(text))
-                if is_in_code && codes.iter().any(|code| code.as_bytes() == &*text) =>
-            {
+            Ok(Event::Start(tag)) => tag.local_name().as_ref() == "Code",
+            Ok(Event::Text(text)) if is_in_code && codes.iter().any(|code| *code == &*text) => {
                 return true;
             }
             Ok(Event::Eof) | Err(_) => return false,

@@ -71,7 +71,7 @@ impl<'a> WithData<'a> {
         let mut backups = version.backups.iter().rev();
         let backup = backups.find(|it| asked.is_none_or(|number| number == it.number));
         let backup = backup.cloned().with_context(|| {
-            let which = asked.map(|number| format!(" {number}")).unwrap_or_default();
+            let which = asked.map_or_default(|number| format!(" {number}"));
             format!(
                 "version {} has no backup{which}; `kagero compose versions` lists them. An update takes one if the cluster \
                  has an object store. Without --with-data, only the code goes back",

@@ -129,7 +129,7 @@ pub fn translate(members: &[Service<'_>], workload: &mut Value) {
     let rolling = json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}});
     let recreates = owner.is_single() && !starts_first;
     // The old pods stay for this time, whether or not a command watches.
-    let monitor = Some(rules.monitor_seconds).filter(|_| !recreates);
+    let monitor = (!recreates).then_some(rules.monitor_seconds);
     let delay = update.get("delay").seconds().max(monitor);
     let delay = delay.filter(|seconds| *seconds > 0);
     spec["minReadySeconds"] = delay.into();

@@ -147,7 +147,7 @@ impl Child {
             directory: start.directory,
             process: Process::of(pid).ok_or(io::ErrorKind::NotFound)?,
             pidfd: pidfd_open(Pid::from_child(&os_child), PidfdFlags::empty())?,
-            reports: Some(reports).filter(|_| !start.is_runtime),
+            reports: (!start.is_runtime).then_some(reports),
             client: None,
             waiters: Vec::new(),
             failure: None,

@@ -87,9 +87,7 @@ fn query(spec: &MetricSpec, namespace: &str, target: &Workload) -> Option<Metric
     Some(MetricQuery {
         namespace: namespace.to_owned(),
         metric: source.metric.name.clone(),
-        selector: selector
-            .map(|selector| selector_text(&json!(selector)))
-            .unwrap_or_default(),
+        selector: selector.map_or_default(|selector| selector_text(&json!(selector))),
         subject,
     })
 }

@@ -62,9 +62,7 @@ pub fn folder_name(volume: &str, claim: &ObjectMeta) -> String {
 /// The name of the folder of this generation; `None` for the claim's first.
 pub fn folder_name_at(volume: &str, claim: &ObjectMeta, generation: Option<u64>) -> String {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let suffix = generation
-        .map(|seconds| format!("_{seconds}"))
-        .unwrap_or_default();
+    let suffix = generation.map_or_default(|seconds| format!("_{seconds}"));
     let (namespace, name) = (text(&claim.namespace), text(&claim.name));
     format!("{volume}_{namespace}_{name}{suffix}")
 }

@@ -332,7 +332,7 @@ impl Volume {
         match (result, task) {
             (Err(mut fault), task) => {
                 fault.message = format!("{:.MESSAGE_CHARS_MAX$}", fault.message);
-                let mut retry = earlier.map(|failure| failure.retry).unwrap_or_default();
+                let mut retry = earlier.map_or_default(|failure| failure.retry);
                 retry.postpone(RETRIES, now);
                 self.failures.insert(task, Failure { fault, retry });
             }

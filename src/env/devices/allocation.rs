@@ -91,8 +91,7 @@ impl Devices {
             .plugins
             .borrow()
             .get(resource)
-            .map(|plugin| plugin.options)
-            .unwrap_or_default();
+            .map_or_default(|plugin| plugin.options);
         let former = self.ledger.borrow().former(wish, resource, &choice);
         let mut preferred = match former {
             Some(ids) => ids,

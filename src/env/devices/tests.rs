@@ -382,7 +382,7 @@ async fn the_folder_of_a_kubelet_is_left_alone() {
             fs::remove_file(&sockets[0]).unwrap();
         }
         let _listeners =
-            Some(sockets.each_ref().map(|path| grpc::listen(path).unwrap())).filter(|_| is_running);
+            is_running.then_some(sockets.each_ref().map(|path| grpc::listen(path).unwrap()));
         assert!(
             mount(&machine.node("n1").await)
                 .await

@@ -74,10 +74,7 @@ async fn describe(plugin: &csi::PluginInfo, endpoint: String) -> Result<Driver, 
         node_id: node.node_id,
         volumes_max: (node.max_volumes_per_node > 0)
             .then(|| i32::try_from(node.max_volumes_per_node).unwrap_or(i32::MAX)),
-        topology: node
-            .accessible_topology
-            .map(|it| it.segments)
-            .unwrap_or_default(),
+        topology: node.accessible_topology.map_or_default(|it| it.segments),
     };
     info.check(&plugin.name)?;
     let is_listed = |ability: &Ability| {
@@ -101,10 +98,7 @@ fn capability(mounting: &Mounting) -> csi::VolumeCapability {
         mount: Some(csi::MountVolume {
             fs_type: mounting.fs_type.clone(),
             mount_flags: mounting.flags.clone(),
-            volume_mount_group: mounting
-                .group
-                .map(|group| group.to_string())
-                .unwrap_or_default(),
+            volume_mount_group: mounting.group.map_or_default(|group| group.to_string()),
         }),
         access_mode: Some(csi::Numbered {
             number: mounting.mode as i32,

@@ -51,7 +51,7 @@ pub fn make_file(root: &Path, relative_path: &Path, mode: u32) -> io::Result<()>
     let root = rustix::fs::open(root, flags, Mode::empty())?;
     let (dir, name) = (relative_path.parent(), relative_path.file_name());
     let name = name.ok_or(io::ErrorKind::InvalidFilename)?;
-    let dir = dir.map(Path::to_string_lossy).unwrap_or_default();
+    let dir = dir.map_or_default(Path::to_string_lossy);
     let dir = make_dirs_beneath(&root, &dir, dirs_mode)?;
     // With `EXCL`, an existing symbolic link is not followed.
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;

@@ -2,13 +2,16 @@
 
 use bollard::Docker;
 use bollard::errors::Error;
+use bollard::query_parameters::InspectImageOptions;
 use kagero_records::image_facts::ImageFacts;
 
 /// The first engine that mounts an image's files, without which a volume cannot be filled from them.
 const IMAGE_MOUNTS_VERSION: u32 = 28;
 
 pub(super) async fn describe(docker: &Docker, image: &str) -> Result<ImageFacts, Error> {
-    let inspected = docker.inspect_image(image).await?;
+    let inspected = docker
+        .inspect_image(image, None::<InspectImageOptions>)
+        .await?;
     let mut config = serde_json::to_value(&inspected.config)?;
     // The client's library turns these sets into lists.
     for set in ["Volumes", "ExposedPorts"] {

@@ -44,8 +44,8 @@ use bollard::models::{
     ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum, ContainerUpdateBody,
 };
 use bollard::query_parameters::{
-    CreateContainerOptions, CreateImageOptions, ListContainersOptions, RemoveContainerOptions,
-    StopContainerOptions,
+    CreateContainerOptions, CreateImageOptions, InspectImageOptions, ListContainersOptions,
+    RemoveContainerOptions, StopContainerOptions,
 };
 use futures::StreamExt;
 use jiff::Timestamp;
@@ -522,7 +522,7 @@ impl ContainerRuntime for DockerRuntime {
             ..StopContainerOptions::default()
         };
         let stopped = self.docker.stop_container(id, Some(options)).await;
-        let stopped = stopped.or_else(start::ignore_if_ended);
+        let stopped = stopped.map(drop).or_else(start::ignore_if_ended);
         stopped.map_err(|error| StopError::Engine(errors::text(&error)))
     }
 
@@ -567,7 +567,11 @@ impl ContainerRuntime for DockerRuntime {
         if image_reference::parse(image).is_err() {
             return Ok(None);
         }
-        match self.docker.inspect_image(image).await {
+        match self
+            .docker
+            .inspect_image(image, None::<InspectImageOptions>)
+            .await
+        {
             Ok(inspected) => Ok(inspected.id),
             Err(error) if errors::is_missing(&error) => Ok(None),
             Err(Error::DockerResponseServerError {

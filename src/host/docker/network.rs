@@ -78,7 +78,7 @@ impl DockerRuntime {
             let summaries = self.list_own_containers().await;
             let summaries = summaries.map_err(|error| SandboxError::Engine(error.to_string()))?;
             let summary = summaries.iter().find(|s| s.id.as_deref() == Some(id));
-            return Ok(summary.map(engine_addresses).unwrap_or_default());
+            return Ok(summary.map_or_default(engine_addresses));
         };
         let inspected = self.docker.inspect_container(id, None).await;
         let state = inspected

@@ -7,7 +7,7 @@
 use bollard::errors::Error;
 use bollard::models::ImageSummary;
 use bollard::query_parameters::{
-    CreateImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions,
+    CreateImageOptions, InspectImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions,
 };
 use futures::StreamExt;
 use kagero_agent::render::fingerprint;
@@ -38,7 +38,10 @@ impl DockerRuntime {
             .ensure_image_of(&program, self_image::NAME, &entrypoint)
             .await?;
         self.tag_image(&image, self_image::NAME, "latest").await?;
-        let inspected = self.docker.inspect_image(&image).await;
+        let inspected = self
+            .docker
+            .inspect_image(&image, None::<InspectImageOptions>)
+            .await;
         Ok(inspected.map_err(to_pull_error)?.id.unwrap_or(image))
     }
 
@@ -51,7 +54,12 @@ impl DockerRuntime {
         let read_error = |error: std::io::Error| PullError::Unavailable(error.to_string());
         let tag = program.tag(entrypoint).map_err(read_error)?;
         let full_name = format!("{name}:{tag}");
-        if self.docker.inspect_image(&full_name).await.is_ok() {
+        if self
+            .docker
+            .inspect_image(&full_name, None::<InspectImageOptions>)
+            .await
+            .is_ok()
+        {
             return Ok(full_name);
         }
         let content_hash = program.content_hash(entrypoint).map_err(read_error)?;

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
+use bollard::query_parameters::InspectImageOptions;
 use jiff::Timestamp;
 use kagero_agent::devices::Attachments;
 use kagero_agent::{ContainerSpec, MountSource};
@@ -100,7 +101,10 @@ impl DockerRuntime {
     async fn user(&self, spec: &ContainerSpec) -> Result<Option<String>, StartError> {
         let mut configured_user = None;
         if image_user::needs_image_user(spec) {
-            let image = self.docker.inspect_image(&spec.image).await;
+            let image = self
+                .docker
+                .inspect_image(&spec.image, None::<InspectImageOptions>)
+                .await;
             let image = image.map_err(|error| errors::to_start_error(&error, &spec.sandbox_id))?;
             configured_user = image.config.and_then(|config| config.user);
         }
@@ -199,14 +203,14 @@ impl DockerRuntime {
 impl PendingStart {
     async fn pause_writers_and_start(&self) -> Result<(), Error> {
         if !has_sub_path_mount(&self.spec) {
-            return self.docker.start_container(&self.id, None).await;
+            return self.docker.start_container(&self.id, None).await.map(drop);
         }
         let mut paused_ids = Vec::new();
         let pause_result = self.pause_writers(&mut paused_ids).await;
         let current_sources = resolve_mounts(&self.volumes, &self.spec).await;
         let started = match pause_result {
             Ok(()) if current_sources.ok().as_ref() == Some(&self.mount_sources) => {
-                self.docker.start_container(&self.id, None).await
+                self.docker.start_container(&self.id, None).await.map(drop)
             }
             Ok(()) => {
                 let message = "the pod's volumes were changed while the container was created";

@@ -125,13 +125,15 @@ pub(super) fn created_at(summary: &ContainerSummary) -> Timestamp {
 fn state_from_summary(listed_state: ListedState, summary: &ContainerSummary) -> ContainerState {
     match listed_state {
         ListedState::CREATED | ListedState::EMPTY => ContainerState::Created,
-        ListedState::EXITED | ListedState::DEAD => ContainerState::Exited(Exit {
-            code: exit_code(summary).unwrap_or(EXIT_CODE_UNKNOWN),
-            started_at: None,
-            finished_at: created_at(summary),
-            reason: None,
-            message: "the container engine did not report when it ended".to_owned(),
-        }),
+        ListedState::EXITED | ListedState::STOPPED | ListedState::DEAD => {
+            ContainerState::Exited(Exit {
+                code: exit_code(summary).unwrap_or(EXIT_CODE_UNKNOWN),
+                started_at: None,
+                finished_at: created_at(summary),
+                reason: None,
+                message: "the container engine did not report when it ended".to_owned(),
+            })
+        }
         ListedState::RUNNING
         | ListedState::PAUSED
         | ListedState::RESTARTING

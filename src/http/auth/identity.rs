@@ -297,8 +297,7 @@ pub(crate) fn impersonation_permissions(user: &User) -> Vec<Access<'_>> {
     let is_explicit = |group: &&String| ![AUTHENTICATED, UNAUTHENTICATED].contains(&group.as_str());
     // A ServiceAccount's own groups need no permission either.
     let account_groups = service_account(&user.name)
-        .map(|(namespace, name)| User::service_account(namespace, name).groups)
-        .unwrap_or_default();
+        .map_or_default(|(namespace, name)| User::service_account(namespace, name).groups);
     for group in user.groups.iter().filter(is_explicit) {
         if !account_groups.contains(group) {
             needed.push(Access::to(verb, "", "groups", "").named(group));

@@ -123,8 +123,7 @@ impl Source {
         let query = self
             .mirrored_registry
             .as_ref()
-            .map(|registry| format!("?ns={registry}"))
-            .unwrap_or_default();
+            .map_or_default(|registry| format!("?ns={registry}"));
         format!("{}/v2/{repository}/{path}{query}", self.base_url)
     }
 

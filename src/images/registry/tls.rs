@@ -4,14 +4,14 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use kagero_outbound::TrustedOrSigned;
-use rustls::crypto::ring::default_provider;
+use kagero_outbound::tls_provider;
 use rustls::{ClientConfig, RootCertStore};
 
 /// Settings that trust the machine's certificate authorities. Fails if the machine has none.
 pub(super) fn client_config() -> io::Result<ClientConfig> {
     static VERIFIER: SharedVerifier = SharedVerifier::new();
     // rustls calls each verifier from another crate dangerous.
-    let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ClientConfig::builder_with_provider(Arc::new(tls_provider()))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()
@@ -23,7 +23,7 @@ pub(super) fn client_config() -> io::Result<ClientConfig> {
 
 /// Settings with which every handshake fails.
 pub(super) fn trusting_nobody() -> io::Result<ClientConfig> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(tls_provider()))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?;
     let builder = builder.with_root_certificates(RootCertStore::empty());
@@ -69,7 +69,7 @@ mod tests {
     fn a_registry_with_a_self_signed_certificate_is_refused() {
         let identity = rcgen::generate_simple_self_signed(["a.example".to_owned()]).unwrap();
         let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-        let server_config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let server_config = ServerConfig::builder_with_provider(Arc::new(tls_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

@@ -41,7 +41,7 @@ impl AccessLog {
         self.0.open_entries.fetch_add(1, Ordering::Relaxed);
         Box::new(Entry {
             log: self.clone(),
-            asked: request.map(Asked::of).unwrap_or_default(),
+            asked: request.map_or_default(Asked::of),
             started_at: Instant::now(),
             visit,
             code: CLIENT_CLOSED_REQUEST,

@@ -287,7 +287,7 @@ async fn large_bodies_arrive_unchanged() {
     let client = async {
         let mut client = Peer::client(&proxy, &(head + &body)).await;
         client.head().await;
-        assert!(client.rest().await == body);
+        assert_eq!(client.rest().await, body);
     };
     let backend = async {
         let (mut backend, mut received) = (Peer::accept(&listener).await, vec![0; body.len()]);

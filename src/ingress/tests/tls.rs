@@ -30,7 +30,7 @@ async fn a_backend_may_have_a_version_1_certificate_but_must_have_its_key() {
     for version in [&TLS12, &TLS13] {
         for (key, expected) in [(&own.key, "\r\n\r\ndone"), (&other.key, "502 Bad Gateway")] {
             let identity = SingleCertAndKey::from(CertifiedKey::new(own.cert.clone(), key.clone()));
-            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let provider = Arc::new(kagero_outbound::tls_provider());
             let config = rustls::ServerConfig::builder_with_provider(provider)
                 .with_protocol_versions(&[version])
                 .unwrap()

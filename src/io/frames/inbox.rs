@@ -94,7 +94,7 @@ impl<R> Inbox<R> {
         let since = self.arriving_since.unwrap_or(heard_at);
         let is_due = heard_at - since >= PROGRESS_INTERVAL;
         let since = if is_due { heard_at } else { since };
-        self.arriving_since = Some(since).filter(|_| !self.buffer.is_empty());
+        self.arriving_since = (!self.buffer.is_empty()).then_some(since);
         is_due
     }
 

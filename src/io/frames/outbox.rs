@@ -211,10 +211,7 @@ impl SharedState {
     }
 
     pub(super) fn timeouts(&self) -> Timeouts {
-        self.slowdown
-            .get()
-            .map(Timeouts::relaxed)
-            .unwrap_or_default()
+        self.slowdown.get().map_or_default(Timeouts::relaxed)
     }
 
     /// Takes the peer's slowdown. Any write starts this end's heartbeat timer and the peer's silence timer anew.

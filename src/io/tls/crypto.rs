@@ -15,6 +15,6 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
         cipher_suites,
-        ..ring::default_provider()
+        ..kagero_outbound::tls_provider()
     })
 }

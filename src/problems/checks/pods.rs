@@ -290,9 +290,7 @@ impl Diagnosis<'_> {
             ("keeps crashing", format!("read its last words: `{logs}`"))
         };
         let probe = last_warning(facts, &object_of(self.pod), &["Unhealthy"]);
-        let probe = probe
-            .map(|event| format!(". {}", event.message))
-            .unwrap_or_default();
+        let probe = probe.map_or_default(|event| format!(". {}", event.message));
         let restarts = count(container.restart_count.max(0) as usize, "restart");
         let cause = format!("{}, after {restarts}{probe}", ending(&container.name, exit));
         let finding = self

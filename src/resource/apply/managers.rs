@@ -293,9 +293,7 @@ impl Managers {
             .0
             .iter()
             .find(|entry| entry.belongs_to(writer, Operation::Update));
-        let mut fields = own_entry
-            .map(|entry| entry.fields.clone())
-            .unwrap_or_default();
+        let mut fields = own_entry.map_or_default(|entry| entry.fields.clone());
         fields.add(&written);
         let has_changed = true;
         self.set_owned_fields(writer, Operation::Update, fields, has_changed);

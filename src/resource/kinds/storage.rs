@@ -225,7 +225,7 @@ fn access_modes(modes: &Value) -> String {
         ("ReadWriteMany", "RWX"),
         ("ReadWriteOncePod", "RWOP"),
     ];
-    let modes = modes.as_array().map(Vec::as_slice).unwrap_or_default();
+    let modes = modes.as_array().map_or_default(Vec::as_slice);
     let present_modes = ABBREVIATIONS
         .iter()
         .filter(|(long, _)| modes.iter().any(|mode| mode == long));

@@ -77,7 +77,7 @@ impl Work {
             PatchOperation::Copy(copy) => copy.from.resolve(document).ok(),
             PatchOperation::Remove(_) | PatchOperation::Test(_) => None,
         };
-        let size = written_value.map(Size::of).unwrap_or_default();
+        let size = written_value.map_or_default(Size::of);
         self.written_values += size.values;
         self.shifted_elements += shifted_elements(document, operation);
         if matches!(operation, PatchOperation::Copy(_)) {

@@ -153,8 +153,7 @@ impl Context<'_> {
                 problems
             }
             None => schema::root(expected_type.api_version, expected_type.kind)
-                .map(|ty| strict::check(&config, ty))
-                .unwrap_or_default(),
+                .map_or_default(|ty| strict::check(&config, ty)),
         };
         let field_validation = match &*self.request.options.field_validation {
             "Ignore" | "Strict" => "Warn",

@@ -187,7 +187,7 @@ fn check_load_balancer_ports(
     object: &Value,
     stored: Option<&Value>,
 ) -> Result<(), Status> {
-    let old_ports = stored.map(load_balancer_ports).unwrap_or_default();
+    let old_ports = stored.map_or_default(load_balancer_ports);
     let added_ports = &load_balancer_ports(object) - &old_ports;
     if added_ports.is_empty() || has_range_in(ctx.view) {
         return Ok(());

@@ -32,7 +32,7 @@ fn set_places(view: &View, object: &mut Value, current: Option<&Value>) -> Optio
     let namespace = ingress.metadata.namespace.clone().unwrap_or_default();
     let current = current.and_then(|current| Ingress::deserialize(current).ok());
     let current = current.filter(|current| is_served_in(view, current));
-    let mut held = current.as_ref().map(claims).unwrap_or_default();
+    let mut held = current.as_ref().map_or_default(claims);
     let mut places = claims(&ingress);
     let added = places.keys().filter(|host| !held.contains_key(*host));
     let added: Vec<String> = added.cloned().collect();

@@ -21,7 +21,7 @@ pub(super) fn check_global_rules(
         return Ok(());
     };
     let rules = |object: &Value| global_rules(&codec::encode(object)).unwrap_or_default();
-    let old = stored.map(rules).unwrap_or_default();
+    let old = stored.map_or_default(rules);
     let added = rules(object).into_iter().find(|it| !old.contains(it));
     let may_close = || may_everywhere(ctx, &user, ("patch", "networking.k8s.io", "ingresses"));
     added.filter(|_| !may_close()).map_or(Ok(()), |rule| {

@@ -217,7 +217,7 @@ impl<'a> Checker<'a> {
         if let Err(error) = decode_base64(text) {
             let offset = match error {
                 base64::DecodeError::InvalidByte(index, _)
-                | base64::DecodeError::InvalidLastSymbol(index, _) => index,
+                | base64::DecodeError::InvalidLastSymbol { offset: index, .. } => index,
                 _ => text.len(),
             };
             self.report_parse_error(&format!("illegal base64 data at input byte {offset}"));

@@ -121,8 +121,7 @@ fn copy_allowed_scheduling_changes(allowed_spec: &mut Value, spec: &Value, old_s
 fn check_node_affinity(spec: &Value, old_spec: &Value, causes: &mut Causes) {
     const TERMS: &str =
         "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
-    let [terms, old_terms] =
-        [spec, old_spec].map(|spec| spec.pointer(TERMS).map(items).unwrap_or_default());
+    let [terms, old_terms] = [spec, old_spec].map(|spec| spec.pointer(TERMS).map_or_default(items));
     let is_extended = |(term, old_term): (&Value, &Value)| {
         let mut lists = ["matchExpressions", "matchFields"].into_iter();
         lists.all(|list| items(&term[list]).starts_with(items(&old_term[list])))

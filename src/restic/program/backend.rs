@@ -8,7 +8,9 @@ use std::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use rustic_core::repofile::BlobType;
-use rustic_core::{ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+use rustic_core::{
+    BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend,
+};
 
 use crate::wire::{self, Message, Trouble};
 
@@ -266,10 +268,11 @@ impl ReadBackend for Backend {
 }
 
 impl WriteBackend for Backend {
-    fn write_bytes(&self, kind: FileType, id: &Id, _: bool, bytes: Bytes) -> RusticResult<()> {
+    fn write_bytes(&self, kind: FileType, id: &Id, _: bool, bytes: BytesList) -> RusticResult<()> {
         let (name, removes) = (name(kind, id), false);
         cache().files.remove(&name);
-        wire::tell(&Message::Change { name, removes }, &bytes);
+        let parts: Vec<&[u8]> = bytes.slice().iter().map(AsRef::as_ref).collect();
+        wire::tell_in_parts(&Message::Change { name, removes }, &parts);
         Ok(())
     }
 

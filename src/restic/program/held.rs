@@ -220,9 +220,7 @@ impl Spool {
             pieces.push((length, piece));
             offset += length;
         }
-        let chunks = uploaded
-            .map(|uploaded| Arc::clone(&uploaded.chunks))
-            .unwrap_or_default();
+        let chunks = uploaded.map_or_default(|uploaded| Arc::clone(&uploaded.chunks));
         Ok(Held { pieces, chunks })
     }
 

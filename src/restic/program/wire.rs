@@ -112,11 +112,19 @@ pub(crate) fn next_job() -> (String, Job) {
 }
 
 pub(crate) fn tell(message: &Message, data: &[u8]) {
+    tell_in_parts(message, &[data]);
+}
+
+/// The node receives the parts as one piece of data.
+pub(crate) fn tell_in_parts(message: &Message, parts: &[&[u8]]) {
     let message = serde_json::to_vec(message).expect("it has only texts and numbers");
     let mut output = io::stdout().lock();
-    for frame in [&message, data] {
-        or_exit(output.write_all(&(frame.len() as u32).to_be_bytes()));
-        or_exit(output.write_all(frame));
+    for frame in [&[message.as_slice()], parts] {
+        let length: usize = frame.iter().map(|part| part.len()).sum();
+        or_exit(output.write_all(&(length as u32).to_be_bytes()));
+        for part in frame {
+            or_exit(output.write_all(part));
+        }
     }
     or_exit(output.flush());
 }

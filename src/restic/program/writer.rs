@@ -156,7 +156,7 @@ impl<'a> Writer<'a> {
                 node.content = earlier.ok_or(Trouble::Pruned)?.node.content;
             }
             Content::Blocks(blocks, grain) => {
-                let earlier = earlier.map(|earlier| earlier.pieces).unwrap_or_default();
+                let earlier = earlier.map_or_default(|earlier| earlier.pieces);
                 let store = &mut |id: Id, piece: &[u8]| {
                     if !self.to.index.has(BlobType::Data, id) {
                         self.packer.add(BlobType::Data, id, piece.to_vec());

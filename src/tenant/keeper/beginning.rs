@@ -236,7 +236,7 @@ impl Tending<'_> {
         let mut rollout =
             Rollout::new(wish.clone(), &current.record, &seen.pods, wanted, placement);
         // The one that it replaces may have just restarted a member.
-        rollout.changed = keeping.rollout.map(|it| it.changed).unwrap_or_default();
+        rollout.changed = keeping.rollout.map_or_default(|it| it.changed);
         rollout.proof = proof;
         keeping.rollout = Some(rollout);
         stored.keeping = Some(keeping);

@@ -103,7 +103,7 @@ impl Board {
 
     /// For how long this leader has kept the tenants.
     pub fn age(&self) -> Duration {
-        self.filled.get().map(Instant::elapsed).unwrap_or_default()
+        self.filled.get().map_or_default(Instant::elapsed)
     }
 
     /// Reads all Tenants, and returns their names and those of the tenants that an earlier release has made.

@@ -177,7 +177,7 @@ impl Shelf<'_> {
         };
         let former = self.of_namespace(namespace);
         let id = former.map_or_else(|| new_id(namespace), |it| it.0.clone());
-        let former = former.map(|it| it.1.clone()).unwrap_or_default();
+        let former = former.map_or_default(|it| it.1.clone());
         // The last copy trusts no earlier one.
         let is_last = is_deleted(tenant);
         found.marker.deleted_at = former.deleted_at.filter(|_| is_last);
@@ -326,7 +326,7 @@ impl Shelf<'_> {
         remove(copy.tenant.pointer_mut("/metadata/annotations"), ATTEMPT);
 
         let entry = |it: &Value, pointer| {
-            let value = it.pointer(pointer).map(text).unwrap_or_default();
+            let value = it.pointer(pointer).map_or_default(text);
             (name_of(it).to_owned(), value.to_owned())
         };
         let ports = services.iter().flat_map(|it| items(&it["spec"]["ports"]));

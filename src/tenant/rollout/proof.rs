@@ -143,7 +143,7 @@ impl Proof {
                 let code = end["exitCode"].as_i64();
                 let words = [
                     format!("pod {} has restarted", name_of(pod)),
-                    code.map(|it| format!("exit code {it}")).unwrap_or_default(),
+                    code.map_or_default(|it| format!("exit code {it}")),
                     text(&end["reason"]).to_owned(),
                     last_lines(text(&end["message"])),
                 ];

@@ -42,7 +42,7 @@ fn check_image_name(text: &str) {
 /// Repairs the checksums of a tar archive's headers. Otherwise the reader would refuse nearly every changed header.
 fn with_correct_checksums(data: &[u8]) -> Vec<u8> {
     let mut archive = data.to_vec();
-    let blocks = archive.chunks_exact_mut(BLOCK_BYTES);
+    let blocks = archive.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut();
     for header in blocks.filter(|block| block[MAGIC_FIELD] == *b"ustar") {
         header[CHECKSUM_FIELD].fill(b' ');
         let sum: u32 = header.iter().copied().map(u32::from).sum();

@@ -70,7 +70,7 @@ class Server:
                 self.local.connection.request(method, path, data, headers)
                 answer = self.local.connection.getresponse()
                 content = answer.read()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 self.local.connection = None
                 continue
             with contextlib.suppress(ValueError):

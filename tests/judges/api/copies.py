@@ -14,10 +14,21 @@ from verdicts import same
 INPUTS = load(read("copies.yaml"))
 APPLICATION = INPUTS["application"]
 # Every kind that the application's controllers write, in Velero's order.
-KINDS = (
-    "ServiceAccount ConfigMap Pod ReplicaSet Endpoints Service ControllerRevision DaemonSet Deployment EndpointSlice Job "
-    "ReplicationController StatefulSet"
-).split()
+KINDS = [
+    "ServiceAccount",
+    "ConfigMap",
+    "Pod",
+    "ReplicaSet",
+    "Endpoints",
+    "Service",
+    "ControllerRevision",
+    "DaemonSet",
+    "Deployment",
+    "EndpointSlice",
+    "Job",
+    "ReplicationController",
+    "StatefulSet",
+]
 SEQUENCES = 3
 QUIET_SECONDS, WAIT_SECONDS = 6, 90
 
@@ -32,8 +43,12 @@ def objects(server, namespace):
 
 def copy_of(kind, thing):
     """What Velero restores."""
-    meta = {key: value for key, value in thing["metadata"].items() if key in ("name", "labels", "annotations", "finalizers")}
-    copy = make(kind, meta["name"], {key: value for key, value in thing.items() if key != "status"} | {"metadata": meta})
+    meta = {
+        key: value for key, value in thing["metadata"].items() if key in ("name", "labels", "annotations", "finalizers")
+    }
+    copy = make(
+        kind, meta["name"], {key: value for key, value in thing.items() if key != "status"} | {"metadata": meta}
+    )
     spec = copy.get("spec", {})
     spec.pop("nodeName", None)
     if kind == "Service" and spec["clusterIP"] != "None":
@@ -60,7 +75,9 @@ def outline(server, namespace, with_targets=True):
         if with_targets:
             addresses = [address for subset in item.get("subsets", []) for address in subset.get("addresses", [])]
             for target in (entry.get("targetRef") for entry in addresses + (item.get("endpoints") or [])):
-                words.append("to an address" if not target else "to its pod" if target["uid"] in pods else "to a stranger")
+                words.append(
+                    "to an address" if not target else "to its pod" if target["uid"] in pods else "to a stranger"
+                )
         counts[" ".join(words)] = counts.get(" ".join(words), 0) + 1
     return counts
 

@@ -62,7 +62,7 @@ class Request:
             **headers,
         }
 
-    def differences(self, other: "Request") -> list[str]:
+    def differences(self, other: Request) -> list[str]:
         ours, theirs = self.facts(), other.facts()
         keys = [key for key in ours | theirs if ours.get(key) != theirs.get(key)]
         return [f"{key}: ours {ours.get(key)!r:.200}, theirs {theirs.get(key)!r:.200}" for key in keys]

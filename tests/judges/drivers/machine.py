@@ -10,11 +10,9 @@ import time
 import uuid
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from published import TOOLS
 
-T = TypeVar("T")
 # Each wait ends as soon as its condition holds. The kubelet looks at a claim's size and statistics once a minute.
 WAIT_SECONDS = int(os.environ.get("WAIT_SECONDS", 200))
 DEVICES = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
@@ -39,7 +37,7 @@ def call(*command: str | Path, given: str | None = None) -> str:
     return done.stdout
 
 
-def wait_for(what: str, look: Callable[[], T], seconds: int = WAIT_SECONDS) -> T:
+def wait_for[T](what: str, look: Callable[[], T], seconds: int = WAIT_SECONDS) -> T:
     deadline = time.monotonic() + seconds
     while True:
         why = ""

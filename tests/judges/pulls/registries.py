@@ -26,7 +26,7 @@ class Answer:
 
 
 class Request(BaseHTTPRequestHandler):
-    server: "Registry"
+    server: Registry
 
     def do_GET(self) -> None:
         self.form = unquote(self.path + self.rfile.read(int(self.headers.get("Content-Length", 0))).decode())

@@ -50,7 +50,7 @@ class Request:
     def texts(self, tag: str) -> list[str]:
         return [element.text or "" for element in ElementTree.fromstring(self.body).iterfind(".//{*}" + tag)]
 
-    def inner(self) -> "Request":
+    def inner(self) -> Request:
         """The only request of a batch."""
         boundary = self.headers["content-type"].split("boundary=")[1]
         _, part, _ = self.body.decode().split("--" + boundary)
@@ -94,7 +94,7 @@ def outline(element: ElementTree.Element) -> tuple[str, str, list[Any]]:
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    server: "Recorder"
+    server: Recorder
 
     def do_GET(self) -> None:
         headers = {name.lower(): value for name, value in self.headers.items()}

@@ -13,7 +13,7 @@ use_bucket() {
   settings="snapshots: s3://backups/vps"
   AWS_ACCESS_KEY_ID="GK$(openssl rand -hex 12)" AWS_SECRET_ACCESS_KEY="$(openssl rand -hex 32)"
   export AWS_ENDPOINT=http://10.0.0.254:9000 AWS_ALLOW_HTTP=true AWS_REGION=us-east-1 AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY
-  /usr/bin/python3 "$tools/../operations/restores/relay.py" "$files" &
+  python3 "$tools/../operations/restores/relay.py" "$files" &
   await "the relay listens" sh -c 'ss -Hltn | grep 10.0.0.254:9000'
 }
 

@@ -91,7 +91,7 @@ fn cells(arg: &clap::Arg) -> [String; 3] {
         },
         |long| format!("--{long} {value}"),
     );
-    let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+    let help = arg.get_help().map_or_default(ToString::to_string);
     // If a default is computed at run time, the help text ends with ` [default: …]`.
     let (help, default_in_help) = help.split_once(" [default: ").unwrap_or((&help, "]"));
     let declared_default = arg.get_default_values().iter();

@@ -239,10 +239,7 @@ fn check_restore_record(
         ));
     }
     // `skipped` has a line for each snapshot that the restore could not use.
-    let skipped = record["skipped"]
-        .as_array()
-        .map(Vec::as_slice)
-        .unwrap_or_default();
+    let skipped = record["skipped"].as_array().map_or_default(Vec::as_slice);
     let is_skipped = |name: &String| skipped.iter().any(|line| line.to_string().contains(name));
     match damaged_snapshot {
         Some((name, _)) if !is_skipped(name) => Err(format!(

@@ -90,8 +90,10 @@ fn draw(world: &World) -> Vec<Notice> {
             given_at,
             deadline,
             back_at: deadline + rng.random_range(AWAY_MS.0..=AWAY_MS.1),
-            withdrawn_at: Some(rng.random_range(given_at..deadline))
-                .filter(|_| rng.random_ratio(1, 6)),
+            withdrawn_at: {
+                let withdrawn_at = rng.random_range(given_at..deadline);
+                rng.random_ratio(1, 6).then_some(withdrawn_at)
+            },
         };
         let collides = notices.iter().any(|old| {
             old.machine == new.machine && old.given_at <= new.back_at && new.given_at <= old.back_at

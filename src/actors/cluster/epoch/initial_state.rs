@@ -132,7 +132,7 @@ impl InitialState {
     /// The UIDs of the pods that were unbound. Some of these pods may be running, because the recovery lost their
     /// binding.
     pub fn unbound_pod_uids(&self) -> BTreeSet<String> {
-        self.pods.get("").map(decode_uids).unwrap_or_default()
+        self.pods.get("").map_or_default(decode_uids)
     }
 }
 

@@ -415,7 +415,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        assert!(received == sent);
+        assert_eq!(received, sent);
     }
 
     struct PanicIfPeerGone;
@@ -459,7 +459,7 @@ mod tests {
             Some(Ok(FromDialler::Raft(envelopes))) => envelopes,
             other => panic!("{other:?}"),
         };
-        assert!(next().await == [append.clone()]);
+        assert_eq!(next().await, std::slice::from_ref(&append));
         let notice = Envelope {
             message: Message::Committed { index: 1 },
             ..append

@@ -238,7 +238,7 @@ impl Archive {
 
     /// The same, with their marks.
     pub async fn listing(&self, claim: Option<&ObjectKey>) -> Result<Listing, ArchiveError> {
-        let folder = claim.map(|claim| format!("{claim}/")).unwrap_or_default();
+        let folder = claim.map_or_default(|claim| format!("{claim}/"));
         let mut listing = Listing::default();
         for object in self.list(&format!("{VOLUMES_FOLDER}{folder}")).await? {
             match object.strip_suffix(SAVED_MARK) {

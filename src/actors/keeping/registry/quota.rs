@@ -73,7 +73,7 @@ impl Room {
     pub(super) fn reserve(blobs: &Blobs, bytes: u64, bytes_max: u64) -> Result<Self, Status> {
         let used = blobs.bytes();
         let reserved =
-            EXPECTED_BYTES.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |expected| {
+            EXPECTED_BYTES.try_update(Ordering::Relaxed, Ordering::Relaxed, |expected| {
                 let expected = expected.checked_add(bytes)?;
                 (bytes == 0 || used.saturating_add(expected) <= bytes_max).then_some(expected)
             });

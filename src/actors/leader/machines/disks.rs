@@ -39,9 +39,7 @@ impl MachineKeeper {
             .leading
             .as_ref()
             .filter(|_| self.is_leading && !self.is_freeing_disks);
-        let waiting = leading
-            .map(|leading| waiting_for_death(&leading.cache))
-            .unwrap_or_default();
+        let waiting = leading.map_or_default(|leading| waiting_for_death(&leading.cache));
         if waiting.is_empty() {
             return;
         }

@@ -83,7 +83,7 @@ pub(super) fn answer_text(
 ) -> String {
     let mut text = format!("{incarnation} {disk} {}", digest(question));
     for (path, mark) in marks {
-        let number = mark.map(|it| it.number.to_string()).unwrap_or_default();
+        let number = mark.map_or_default(|it| it.number.to_string());
         let end = mark.filter(|it| it.was_emptied).map_or("", |_| EMPTIED);
         write!(text, " {}={number}{end}", digest(path)).expect("a string takes any text");
     }

@@ -63,8 +63,7 @@ impl FormerKey {
                 .network
                 .secret()
                 .as_ref()
-                .map(SealingKey::all)
-                .unwrap_or_default();
+                .map_or_default(SealingKey::all);
             if let [new, old] = &keys[..]
                 && keys != seen
             {

@@ -61,7 +61,7 @@ impl Collector for BackupMetrics {
         let view = self
             .cluster_view
             .view_if(|state| state.soft_state.is_leading);
-        view.as_ref().map(measure).unwrap_or_default()
+        view.as_ref().map_or_default(measure)
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) struct Refill<'a> {
 
 /// The claims that are not being deleted.
 pub(super) async fn claims_in(view: &View, namespace: Option<&str>) -> Vec<PersistentVolumeClaim> {
-    let inside = namespace.map(|name| format!("{name}/")).unwrap_or_default();
+    let inside = namespace.map_or_default(|name| format!("{name}/"));
     let (prefix, mut claims) = (format!("persistentvolumeclaims/{inside}"), Vec::new());
     for (key, stored) in view.range(&prefix) {
         spend(stored.value.len()).await;

@@ -197,9 +197,7 @@ impl NodeVolumes {
         bytes: Option<u64>,
     ) -> Infallible {
         let megabytes = |bytes: u64| bytes.div_ceil(1_000_000);
-        let of_all = bytes
-            .map(|bytes| format!(" of {}", megabytes(bytes)))
-            .unwrap_or_default();
+        let of_all = bytes.map_or_default(|bytes| format!(" of {}", megabytes(bytes)));
         let mut interval = PROGRESS_INTERVAL_MIN;
         loop {
             sleep(interval).await;

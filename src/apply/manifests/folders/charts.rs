@@ -167,12 +167,7 @@ pub(super) fn configs(
             .collect()
     };
     let mut configs: Configs = (contents.iter())
-        .map(|(path, it)| {
-            (
-                path.clone(),
-                it.as_deref().map(declared).unwrap_or_default(),
-            )
-        })
+        .map(|(path, it)| (path.clone(), it.as_deref().map_or_default(declared)))
         .collect();
     let is_unread = |path: &str| contents.get(path).is_some_and(Result::is_err);
     let vanished: Vec<_> = (before.folders.iter())

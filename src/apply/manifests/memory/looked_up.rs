@@ -41,7 +41,7 @@ impl LookedUp {
     /// What is deleted has not changed: the output brings it back.
     pub(super) async fn has_changed(&self, api: &dyn Api) -> Result<bool, Status> {
         let live = Kinds::new(api).read(&self.object).await?;
-        let live = live.map(|(_, it)| it).unwrap_or_default();
+        let live = live.map_or_default(|(_, it)| it);
         Ok(self.keys.iter().any(|(key, hashes)| {
             let value = &live["data"][key];
             !value.is_null() && !hashes.contains(&hash_of(value))

@@ -110,7 +110,7 @@ fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
 
 #[test]
 fn a_notice_for_tomorrow_drains_tomorrow() {
-    const DAY: Duration = Duration::from_secs(86_400);
+    const DAY: Duration = Duration::from_hours(24);
     let mut world = world(1);
     let old_pods = world.names::<Pod>();
     add_notice(&mut world, DAY.as_secs());

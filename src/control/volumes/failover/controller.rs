@@ -101,9 +101,7 @@ impl Controller for Failovers {
                 let record = name
                     .strip_prefix(NAME_PREFIX)
                     .and_then(|rest| rest.split_once('.'));
-                record
-                    .map(|(namespace, _)| asking_in(namespace))
-                    .unwrap_or_default()
+                record.map_or_default(|(namespace, _)| asking_in(namespace))
             }
             _ => Vec::new(),
         }

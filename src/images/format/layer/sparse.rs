@@ -48,7 +48,12 @@ pub(super) fn read_gnu(
 ) -> io::Result<Vec<Segment>> {
     let mut segments = Vec::new();
     let mut add_segments = |fields: &[u8]| {
-        for field in fields.chunks_exact(24).filter(|field| field[0] != 0) {
+        for field in fields
+            .as_chunks::<24>()
+            .0
+            .iter()
+            .filter(|field| field[0] != 0)
+        {
             segments.push(Segment {
                 offset: number(&field[..12])?,
                 length: number(&field[12..])?,
@@ -117,11 +122,11 @@ fn to_segments(numbers: &[u64]) -> io::Result<Vec<Segment>> {
     if !numbers.len().is_multiple_of(2) || numbers.len() / 2 > SEGMENTS_MAX {
         return Err(segment_count_error());
     }
-    let segment = |pair: &[u64]| Segment {
+    let segment = |pair: &[u64; 2]| Segment {
         offset: pair[0],
         length: pair[1],
     };
-    Ok(numbers.chunks_exact(2).map(segment).collect())
+    Ok(numbers.as_chunks::<2>().0.iter().map(segment).collect())
 }
 
 fn segment_count_error() -> io::Error {

@@ -56,7 +56,7 @@ impl Machines {
                 let network = self.net.network_as(PeerRole::Member, &secret);
                 Rc::new(SealedObjects::new(disk, network, env.entropy.clone(), true))
             };
-            let disk = Some(disk).filter(|_| !self.has_no_disks);
+            let disk = (!self.has_no_disks).then_some(disk);
             let mut settings = kagero_settings::Settings::default();
             settings.sync_writes = self.sync_writes;
             let parts = Parts {

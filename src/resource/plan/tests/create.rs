@@ -446,7 +446,7 @@ fn objects_sent_by_kubectl_pass_strict_validation() {
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let lines: Vec<&str> = lines.collect();
     let mut accepted_kinds = std::collections::BTreeSet::new();
-    for fixture in lines.chunks_exact(3) {
+    for fixture in lines.as_chunks::<3>().0 {
         let (command, body_hex, object_json) = (fixture[0], fixture[1], fixture[2]);
         let object: Value = serde_json::from_str(object_json).unwrap();
         let text = |field: &str| object[field].as_str().unwrap_or_default();

@@ -48,7 +48,10 @@ fn a_cleared_status_equals_the_status_of_a_new_object() {
         let patch = merge("cronjobs", "c/status", json!({ "status": status }));
         body(&cluster.send(&patch).unwrap())["status"].take()
     };
-    assert!(set_status(json!({"lastScheduleTime": "2026-01-01T00:00:00Z"})) != created["status"]);
+    assert_ne!(
+        set_status(json!({"lastScheduleTime": "2026-01-01T00:00:00Z"})),
+        created["status"]
+    );
     assert_eq!(set_status(Value::Null), created["status"]);
 }
 

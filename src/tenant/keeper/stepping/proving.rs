@@ -205,7 +205,7 @@ impl Tending<'_> {
             is_proven = true;
         }
         proof.note_starts(members, &seen.pods, &host);
-        let proof = Some(proof).filter(|_| !is_proven);
+        let proof = (!is_proven).then_some(proof);
         if proof.as_ref() != seen.proof() {
             let keeping = stored.keeping.clone().unwrap_or_default();
             self.note(&mut stored, Keeping { proof, ..keeping }).await?;

@@ -114,7 +114,7 @@ impl Site {
 
     fn damage(&self) -> String {
         let damage = self.status().damage().cloned();
-        damage.map(|it| it.message).unwrap_or_default()
+        damage.map_or_default(|it| it.message)
     }
 
     /// The objects in its namespace, without what differs in a namesake.

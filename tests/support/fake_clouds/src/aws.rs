@@ -205,9 +205,7 @@ fn describe_instances(state: &State, id: &str, token: &str) -> String {
             <tenancy>default</tenancy></placement><tagSet>{}</tagSet><hibernationOptions><configured>false</configured></hibernationOptions>\
             </item></instancesSet></item>", tags.unwrap_or_default()).expect("writing to a string never fails");
     }
-    let next = next
-        .map(|token| format!("<nextToken>{token}</nextToken>"))
-        .unwrap_or_default();
+    let next = next.map_or_default(|token| format!("<nextToken>{token}</nextToken>"));
     format!("{text}</reservationSet>{next}</DescribeInstancesResponse>")
 }
 

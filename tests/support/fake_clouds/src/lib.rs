@@ -268,8 +268,7 @@ fn has_query_pair(request: &Request<Bytes>, pair: &str) -> bool {
 fn query_value(request: &Request<Bytes>, name: &str) -> String {
     let query = request.uri().query().unwrap_or_default();
     let pair = url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name);
-    pair.map(|(_, value)| value.into_owned())
-        .unwrap_or_default()
+    pair.map_or_default(|(_, value)| value.into_owned())
 }
 
 /// The page that `token` names, or else the first, and the next page's token. Like real ones, a token must be encoded.

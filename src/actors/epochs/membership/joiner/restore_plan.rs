@@ -222,9 +222,7 @@ impl RestorePlanner {
     pub(super) async fn survey(&self, loaded: &LoadedArchive) -> Result<(), RestorePlanError> {
         let snapshot = loaded.snapshot.as_ref().filter(|_| !loaded.is_trial);
         let view = snapshot.map(|snapshot| snapshot.store.view());
-        let mut nodes = view
-            .map(|view| listed_nodes(&view, std::iter::empty()))
-            .unwrap_or_default();
+        let mut nodes = view.map_or_default(|view| listed_nodes(&view, std::iter::empty()));
         nodes.extend(loaded.rivals.clone());
         if let Some(archive) = self.archive_for(loaded) {
             let asking = async {

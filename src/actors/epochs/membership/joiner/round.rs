@@ -40,8 +40,7 @@ impl Joiner {
             remembered: self
                 .disk
                 .as_ref()
-                .map(|disk| disk.memory().remembered)
-                .unwrap_or_default(),
+                .map_or_default(|disk| disk.memory().remembered),
             own: Identity {
                 id: config.id,
                 contact: config.contact.clone(),

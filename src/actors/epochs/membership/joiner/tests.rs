@@ -7,7 +7,6 @@ mod successors;
 
 use std::collections::BTreeMap;
 
-use actix::prelude::*;
 use kagero_cluster::testing::peer::silent_peer;
 use kagero_cluster::testing::seed::serve_identity;
 use kagero_env::testing::network::TestNet;

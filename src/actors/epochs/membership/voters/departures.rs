@@ -82,7 +82,7 @@ impl Departures {
         });
         let voters = if let Some(staying) = voters_that_stay(configuration, |id| members.stays(id))
         {
-            Some(staying).filter(|_| !is_gathering)
+            (!is_gathering).then_some(staying)
         } else {
             let returning = self.owed.iter().find(|id| members.stays(**id));
             returning.map(|id| &configuration.voters | &BTreeSet::from([*id]))

@@ -177,7 +177,7 @@ impl Pass<'_> {
             let problem = match obstacle {
                 Some(Obstacle::Unrendered) => return folder,
                 Some(Obstacle::Broken(why)) => why.clone(),
-                None => outcome.map(describe).unwrap_or_default(),
+                None => outcome.map_or_default(describe),
             };
             folder.problem = without_middle(problem, bytes_max);
             folders.note_failure(&mut folder);

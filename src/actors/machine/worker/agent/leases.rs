@@ -62,9 +62,7 @@ impl LeaseStore {
         let saved = self.checkpoint.get();
         let saved = saved.and_then(|bytes| serde_json::from_slice::<SavedLeases>(&bytes).ok());
         let saved = saved.filter(|saved| saved.boot == self.boot);
-        saved
-            .map(|saved| (saved.leases, saved.ties))
-            .unwrap_or_default()
+        saved.map_or_default(|saved| (saved.leases, saved.ties))
     }
 
     /// Saves these leases, if they have changed.

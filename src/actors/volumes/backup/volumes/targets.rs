@@ -95,8 +95,7 @@ impl Target {
             created: meta
                 .creation_timestamp
                 .as_ref()
-                .map(|time| time.0)
-                .unwrap_or_default(),
+                .map_or_default(|time| time.0),
             follows,
             is_leaving: !matches!(
                 Phase::of_volume(volume),

@@ -182,7 +182,7 @@ impl RestorePlanner {
             && (!may_follow || newest.is_some_and(|it| it.epoch >= claim.epoch))
         {
             let node_list = archive.newest_node_list(claim.cluster).await?;
-            loaded.rivals = node_list.map(|list| list.nodes).unwrap_or_default();
+            loaded.rivals = node_list.map_or_default(|list| list.nodes);
             let (node, epoch) = (claim.node, claim.epoch);
             return Err(RestorePlanError::Forked { url, node, epoch });
         }
