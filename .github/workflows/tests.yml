@@ -38,9 +38,7 @@ jobs:
           micromamba-version: 2.9.0-0
           init-shell: none
       - name: Install Python and Node.js
-        run: |
-          micromamba create -y -q -p /opt/languages -c conda-forge "python=$(<.python-version)" nodejs=26
-          echo /opt/languages/bin >>"$GITHUB_PATH"
+        run: echo "$(tests/tools/pinned languages)/bin" >>"$GITHUB_PATH"
       - name: Prepare the tools
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
