@@ -397,11 +397,12 @@ impl PodState {
             self.volumes_dirty = false;
             match rendered {
                 Ok(volumes) => {
-                    self.last_error = None;
                     let hash = hash_volumes(&volumes);
-                    if volumes.is_empty() {
+                    if volumes.is_empty() || self.volumes_hash == Some(hash) {
                         self.volumes_hash = Some(hash);
-                    } else if self.volumes_hash != Some(hash) {
+                        self.last_error = None;
+                    } else {
+                        // An earlier error stays until this write has succeeded.
                         let pod = self.pod.clone();
                         let operation = Operation::WriteVolumes { pod, volumes };
                         self.perform(InFlight::Volumes(hash), operation, step);

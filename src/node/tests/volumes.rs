@@ -245,8 +245,12 @@ async fn no_pod_starts_on_an_older_copy_without_the_operators_choice() {
         .await;
     sleep(SETTLE_TIME).await;
     assert!(machines.started_sandboxes.borrow().is_empty());
-    let pod = machines.get(&format!("{PODS}/db")).await.to_string();
-    assert!(pod.contains(&format!("{USE_FOLDER}={old_folder}")), "{pod}");
+    // The remedy also stays while the node tries again.
+    for _ in 0..20 {
+        let pod = machines.get(&format!("{PODS}/db")).await.to_string();
+        assert!(pod.contains(&format!("{USE_FOLDER}={old_folder}")), "{pod}");
+        sleep(Duration::from_secs(1)).await;
+    }
     machines.annotate(USE_FOLDER, &old_folder).await;
     eventually("the pod starts", || {
         !machines.started_sandboxes.borrow().is_empty()
