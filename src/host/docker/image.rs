@@ -104,13 +104,26 @@ impl Program {
         TarStream::new(self.files())
     }
 
+    /// The folder of the C library, which its loader always searches. An image has all libraries there, because it lacks
+    /// the machine's `ld.so.cache` and `LD_LIBRARY_PATH`, which may lead to others.
+    fn searched_folder(&self) -> Option<PathBuf> {
+        let mut loader = fs::canonicalize(self.loader.as_ref()?).ok()?;
+        loader.pop().then_some(loader)
+    }
+
     /// The files of the image, each as (path on disk, path in the image).
     fn files(&self) -> Vec<(PathBuf, PathBuf)> {
         let executable_path = PathBuf::from(self.path_in_image().trim_start_matches('/'));
         let mut files = vec![(self.executable.clone(), executable_path)];
         let mut added_paths = BTreeSet::new();
+        let searched = self.searched_folder();
         for library in self.libraries.iter().chain(&self.loader) {
-            for path in path_and_symlinks(library) {
+            for mut path in path_and_symlinks(library) {
+                if let Some((folder, name)) = searched.as_ref().zip(path.file_name())
+                    && Some(library) != self.loader.as_ref()
+                {
+                    path = folder.join(name);
+                }
                 let image_path = path.strip_prefix("/").unwrap_or(&path).to_path_buf();
                 if added_paths.insert(image_path.clone()) {
                     files.push((library.clone(), image_path));
@@ -266,11 +279,25 @@ mod tests {
             .collect();
         assert!(names.contains(program.path_in_image().trim_start_matches('/')));
         for library in &program.libraries {
-            assert!(names.contains(library.display().to_string().trim_start_matches('/')));
+            let folder = program.searched_folder().unwrap();
+            let path = folder.join(library.file_name().unwrap());
+            assert!(names.contains(path.display().to_string().trim_start_matches('/')));
         }
         if let Some(loader) = &program.loader {
             assert!(names.contains(loader.display().to_string().trim_start_matches('/')));
         }
+    }
+
+    #[test]
+    fn a_library_that_only_the_machine_finds_lies_beside_the_c_library() {
+        let mut program = Program::current().unwrap();
+        program.libraries.insert("/opt/own/libown.so.1".into());
+        let files = program.files();
+        let folder_of = |name| {
+            let (_, path) = files.iter().find(|(_, it)| it.ends_with(name)).unwrap();
+            path.parent()
+        };
+        assert_eq!(folder_of("libown.so.1"), folder_of("libc.so.6"));
     }
 
     #[test]

@@ -13,7 +13,8 @@ add_image() {
   local path
   path="$(command -v "$1")"
   cp -a "$files/busybox" "$files/image"
-  ldd "$path" | grep -o '/[^ ]*' | xargs cp --parents --dereference --target-directory "$files/image" "$path"
+  cp --parents --dereference --target-directory "$files/image" "$path"
+  "$tools/libraries-of" "$files/image" "$path"
   "$tools/image-of" "$files/image" "$1:1" | "$KAGERO" image import - --image-dir "$images" >/dev/null
   rm -r "$files/image"
 }
