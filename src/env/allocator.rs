@@ -24,8 +24,8 @@ const ALLOCATION_BYTES: usize = 2 << 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The process was busy if it has used this much processor time between two checks. An idle leader uses an eighth.
 const BUSY_TIME_MIN: Duration = Duration::from_millis(80);
-/// Memory is also returned at this many checks after a busy one, because mimalloc keeps a free page for a while.
-const CHECKS_AFTER_WORK: u64 = 2;
+/// Memory is also returned at this many checks after a busy one, because mimalloc keeps a free page for 4 s.
+const CHECKS_AFTER_WORK: u64 = 4;
 /// A process that is never busy returns memory once in this many checks.
 const CHECKS_PER_IDLE_RELEASE: u64 = 150;
 

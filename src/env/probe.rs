@@ -191,7 +191,7 @@ fn request_headers(check: &HttpCheck) -> Result<HeaderMap, String> {
         let name: HeaderName = name
             .parse()
             .map_err(|_| format!("invalid header name {name:?}"))?;
-        let value = HeaderValue::from_str(value);
+        let value = HeaderValue::from_bytes(value.as_bytes());
         let value = value.map_err(|_| format!("invalid value of header {name}"))?;
         headers.append(name, value);
     }

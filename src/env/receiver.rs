@@ -83,7 +83,7 @@ impl HttpReceiver {
             None => client.get(url),
         };
         for (name, value) in call.headers {
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         request.send().await
     }

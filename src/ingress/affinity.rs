@@ -131,7 +131,7 @@ impl Session {
         if self.affinity.is_secure.unwrap_or(is_tls) {
             cookie.push_str("; Secure");
         }
-        HeaderValue::try_from(cookie).ok()
+        HeaderValue::try_from(cookie.into_bytes()).ok()
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
             is_persistent,
             ..Affinity::default()
         });
-        let request = HeaderMap::from_iter([(COOKIE, cookie.parse().unwrap())]);
+        let request = HeaderMap::from_iter([(COOKIE, cookie.as_bytes().try_into().unwrap())]);
         let session = Session::of(&affinity, &request, "web", endpoints, || 0);
         let cookie = session.set_cookie(None, false);
         (

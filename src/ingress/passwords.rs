@@ -65,7 +65,7 @@ impl fmt::Debug for Users {
 /// The `WWW-Authenticate` header for a realm.
 fn realm_header(realm: &str) -> Result<HeaderValue, String> {
     let realm: String = realm.chars().filter(|c| *c != '"' && *c != '\\').collect();
-    let header = HeaderValue::try_from(format!("Basic realm=\"{realm}\""));
+    let header = HeaderValue::try_from(format!("Basic realm=\"{realm}\"").into_bytes());
     header.map_err(|_| "the realm has control characters".to_owned())
 }
 
@@ -402,8 +402,8 @@ mod tests {
     #[test]
     fn with_realm_shares_the_hashes_instead_of_copying_them() {
         let users = Users::parse("a", "").unwrap();
-        let other = users.with_realm("b").unwrap();
+        let other = users.with_realm("会員").unwrap();
         assert!(Arc::ptr_eq(&users.hashes, &other.hashes));
-        assert_eq!(other.challenge(), "Basic realm=\"b\"");
+        assert_eq!(other.challenge(), "Basic realm=\"会員\"");
     }
 }

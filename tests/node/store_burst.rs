@@ -17,8 +17,8 @@ const BURST_OBJECTS: u64 = 50_000;
 /// Size of each object in bytes.
 const OBJECT_BYTES: usize = 2_000;
 
-/// mimalloc returns a page only after the page has been free for one second, and only during a later call.
-const ALLOCATOR_DELAY: Duration = Duration::from_millis(1_100);
+/// mimalloc returns a page only after the page has been free for four seconds, and only during a later call.
+const ALLOCATOR_DELAY: Duration = Duration::from_millis(4_100);
 
 #[test]
 #[expect(

@@ -69,7 +69,7 @@ fn set_user_headers(headers: &mut HeaderMap, user: &User) -> io::Result<()> {
 }
 
 fn header_value(text: &str) -> io::Result<HeaderValue> {
-    HeaderValue::from_str(text).map_err(io::Error::other)
+    HeaderValue::from_bytes(text.as_bytes()).map_err(io::Error::other)
 }
 
 /// Percent-encodes a key of the user's extra data, because not all characters are allowed in a header name.

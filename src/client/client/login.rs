@@ -256,7 +256,7 @@ fn impersonation(user: &Entry) -> anyhow::Result<HeaderMap> {
     for (name, value) in pairs {
         if let Some(value) = text(value) {
             let name = HeaderName::try_from(format!("impersonate-{name}"))?;
-            headers.try_append(name, HeaderValue::try_from(value)?)?;
+            headers.try_append(name, HeaderValue::from_bytes(value.as_bytes())?)?;
         }
     }
     if !headers.is_empty() && user.text("as").is_none() {

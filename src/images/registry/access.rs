@@ -219,7 +219,7 @@ fn authorization_from_login(login: Option<&Login>) -> Result<Option<HeaderValue>
 }
 
 fn sensitive_header(text: &str) -> Result<HeaderValue, ImageError> {
-    let header = HeaderValue::from_str(text);
+    let header = HeaderValue::from_bytes(text.as_bytes());
     let mut header = header.map_err(|_| {
         ImageError::Unauthorized(
             "a token contains bytes that are not allowed in a header".to_owned(),

@@ -144,7 +144,7 @@ impl ExternalAuth {
             let separator = if location.contains('?') { "&" } else { "?" };
             location.extend([separator, name, "=", &escape(&original.url())]);
         }
-        HeaderValue::try_from(location).ok()
+        HeaderValue::try_from(location.into_bytes()).ok()
     }
 }
 
@@ -298,7 +298,7 @@ fn auth_request(
         (AUTH_REDIRECT, original.path_and_query()),
     ] {
         remove_headers_in_any_spelling(&mut parts.headers, &[name.as_str()]);
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             parts.headers.insert(name, value);
         }
     }

@@ -265,7 +265,7 @@ fn redirect(code: StatusCode, location: Option<String>) -> Response<BoxedBody> {
 /// Converts a result of [`Variables::expand`].
 pub(super) fn header_value(expanded: Option<String>) -> Result<HeaderValue, OwnResponse> {
     expanded
-        .and_then(|text| text.try_into().ok())
+        .and_then(|text| text.into_bytes().try_into().ok())
         .ok_or_else(|| unusable_result().into())
 }
 

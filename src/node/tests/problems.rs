@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use async_trait::async_trait;
 use jiff::SignedDuration;
+use kagero_client::client::Patch;
 use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::receiver::{Call, Receiver, Undelivered};
@@ -137,6 +138,10 @@ async fn a_broken_site_gives_one_message_and_its_mending_another_although_the_le
         )
         .await
         .unwrap();
+    // This shows that the class has a controller.
+    let served = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
+    let status = "/apis/networking.k8s.io/v1/namespaces/default/ingresses/web/status";
+    client.patch(status, Patch::Merge, &served).await.unwrap();
     outside.is_hanging.set(true);
     sleep(2 * DELAY).await;
     assert_eq!(outside.reasons(&hosts[follower]).await, ["SiteDown"]);

@@ -41,7 +41,12 @@ pub(super) async fn start(
     options: Options,
     rng_seed: u64,
 ) -> Host {
+    thread_local! {
+        /// All nodes of a test have one date, also after a restart.
+        static CLOCK: std::rc::Rc<super::host::PausedClock> = std::rc::Rc::default();
+    }
     let mut env = env(net, rng_seed);
+    env.clock = CLOCK.with(Clone::clone);
     env.objects = Some(bucket.as_objects());
     Host::start_in(env, options).await
 }

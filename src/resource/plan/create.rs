@@ -232,6 +232,9 @@ fn run_mutating_webhooks(
     is_named: bool,
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Value, Status> {
+    if !webhooks::may_mutate(ctx, &object) {
+        return Ok(object);
+    }
     let mut assigned = json!({});
     let hidden = ["uid", "creationTimestamp", "generation"];
     for field in hidden.into_iter().chain(["name", "namespace"]) {

@@ -157,6 +157,11 @@ pub(super) fn mutate(
     Ok(object)
 }
 
+/// Whether a mutating webhook or policy has a rule for this new object.
+pub(super) fn may_mutate(ctx: &Context<'_>, object: &Value) -> bool {
+    ctx.has_matching_rule(HookKind::Mutating, Change::of(object, &Value::Null))
+}
+
 /// The planner keeps an object apart from its revision, but admission sees both as a client does. Null stays null.
 fn with_revision(mut object: Value, revision: Revision) -> Value {
     if !object.is_null() {

@@ -239,7 +239,7 @@ fn cors(values: &Values) -> Cors {
     ];
     let headers = headers.into_iter().filter_map(|(name, list)| {
         let line = list?.split_whitespace().collect::<Vec<_>>().join(" ");
-        Some((name, HeaderValue::try_from(line).ok()?))
+        Some((name, HeaderValue::try_from(line.into_bytes()).ok()?))
     });
     let origins = list_items(values.text("cors-allow-origin").unwrap_or_default());
     Cors {
