@@ -161,7 +161,11 @@ impl Forwarder {
         if let Some(auth) = auth {
             auth.apply_to_request(&mut parts.headers);
         }
-        if let Some(Ok(route_host)) = route.host.as_ref().map(HeaderValue::try_from) {
+        if let Some(Ok(route_host)) = route
+            .host
+            .as_ref()
+            .map(|it| HeaderValue::from_bytes(it.as_bytes()))
+        {
             parts.headers.insert(header::HOST, route_host);
         }
         let mut response = match self

@@ -188,7 +188,7 @@ impl User {
         };
         let mut headers = self.impersonation.clone();
         if let Some(authorization) = grant.authorization {
-            let value = HeaderValue::try_from(authorization);
+            let value = HeaderValue::from_bytes(authorization.as_bytes());
             headers.insert(
                 AUTHORIZATION,
                 value.context("the token has a line break or a control character")?,

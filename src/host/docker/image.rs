@@ -106,9 +106,12 @@ impl Program {
 
     /// The folder of the C library, which its loader always searches. An image has all libraries there, because it lacks
     /// the machine's `ld.so.cache` and `LD_LIBRARY_PATH`, which may lead to others.
-    fn searched_folder(&self) -> Option<PathBuf> {
-        let mut loader = fs::canonicalize(self.loader.as_ref()?).ok()?;
-        loader.pop().then_some(loader)
+    fn searched_folder(&self) -> Option<&Path> {
+        let is_c_library = |path: &&PathBuf| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            name.starts_with("libc.so") || name.starts_with("libc-2.")
+        };
+        self.libraries.iter().find(is_c_library)?.parent()
     }
 
     /// The files of the image, each as (path on disk, path in the image).
@@ -119,7 +122,7 @@ impl Program {
         let searched = self.searched_folder();
         for library in self.libraries.iter().chain(&self.loader) {
             for mut path in path_and_symlinks(library) {
-                if let Some((folder, name)) = searched.as_ref().zip(path.file_name())
+                if let Some((folder, name)) = searched.zip(path.file_name())
                     && Some(library) != self.loader.as_ref()
                 {
                     path = folder.join(name);
@@ -279,7 +282,9 @@ mod tests {
             .collect();
         assert!(names.contains(program.path_in_image().trim_start_matches('/')));
         for library in &program.libraries {
-            let folder = program.searched_folder().unwrap();
+            let is_loader = Some(library) == program.loader.as_ref();
+            let folder = program.searched_folder().filter(|_| !is_loader);
+            let folder = folder.or(library.parent()).unwrap();
             let path = folder.join(library.file_name().unwrap());
             assert!(names.contains(path.display().to_string().trim_start_matches('/')));
         }
