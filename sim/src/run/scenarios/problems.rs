@@ -219,6 +219,9 @@ async fn create_site(world: &World) -> turmoil::Result {
         &ingress,
     )
     .await?;
+    let served = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
+    let status = "/apis/networking.k8s.io/v1/namespaces/default/ingresses/web/status";
+    api.patch(status, Patch::Merge, &served).await?;
     Ok(())
 }
 
