@@ -56,7 +56,8 @@ def copy_of(kind, thing):
     if kind == "Job":
         del spec["selector"]
         for labels in (copy["metadata"]["labels"], spec["template"]["metadata"]["labels"]):
-            del labels["controller-uid"], labels["batch.kubernetes.io/controller-uid"]
+            for name in ("controller-uid", "batch.kubernetes.io/controller-uid"):
+                labels.pop(name, None)
     return copy
 
 
