@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 Json = dict[str, Any]
 # An item's kind and the path of its definition. Unlike rustdoc's ids, it is the same in all crates.
 Key = tuple[str, str]
@@ -55,7 +55,7 @@ class Release:
 
         crate = json.loads(file.read_text(), object_hook=collect)
         if crate["format_version"] != FORMAT_VERSION:
-            sys.exit(f"{file} has format {crate['format_version']}: use Rust 1.95, or adapt this tool")
+            sys.exit(f"{file} has format {crate['format_version']}: use Rust 1.100, or adapt this tool")
         for value in with_id:
             if summary := crate["paths"].get(str(value["id"])):
                 value["key"] = (summary["kind"], "::".join(summary["path"]))
