@@ -2,7 +2,8 @@
 # Only port 22 is open, and the third machine is behind a jump host. All commands and kubectl go through ssh.
 : "${home:?}"
 # Ends the laptop's processes, and leaves their files.
-reboot_laptop() { ip netns pids laptop | xargs -r kill -9; }
+# One may end by itself between the listing and its signal.
+reboot_laptop() { until ip netns pids laptop | xargs -r kill -9; do sleep 0.1; done; }
 # allow_forwarding N yes|no
 allow_forwarding() { on "$1" "echo AllowTcpForwarding $2 >/etc/ssh/sshd_config.d/own.conf; systemctl restart ssh"; }
 says() { laptop "${@:2}" 2>&1 | tee said && grep -qE "$1" said; }
