@@ -62,6 +62,7 @@ impl<T> Alike<'_, T> {
         };
         let what = match Reason::of_name(reason).filter(|_| number > 1) {
             Some(Reason::SiteDown) => format!("{number} sites are down"),
+            Some(Reason::SiteWithoutAddress) => format!("{number} sites may be down"),
             Some(Reason::SiteFailing) => format!("{number} sites answer with errors"),
             Some(Reason::JobFailed | Reason::CronJobFailed | Reason::PodFailed) => {
                 format!("{objects} have failed")

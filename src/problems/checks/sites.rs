@@ -81,7 +81,7 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Site> {
     let is_any_node_serving = facts.cache.list::<Node>().any(|(_, node)| {
         is_ready(node) && (serves_ingresses(&node.metadata) || serves_own_addresses(&node.metadata))
     });
-    let controllers = Controllers::of(&facts.cache);
+    let controllers = Controllers::of(facts);
     let ingresses = facts.cache.list::<Ingress>().map(|(key, it)| (key, &**it));
     let cert_manager = CertManager::of(&facts.view, ingresses);
     let mut sites = Vec::new();
@@ -246,10 +246,13 @@ impl<'a> Check<'a> {
         });
         let unserved = match self.is_ours {
             _ if rows.is_empty() => None,
-            true => (!is_any_node_serving).then(|| self.unserved()),
-            false => controllers.absence(self.ingress),
+            true if is_any_node_serving => None,
+            true => Some(
+                self.down(self.unserved(), &what)
+                    .patience(NEW_SITE_PATIENCE),
+            ),
+            false => controllers.check(self.ingress, &what),
         };
-        let unserved = unserved.map(|outage| self.down(outage, &what).patience(NEW_SITE_PATIENCE));
         (rows, closed.or(down).or(unserved))
     }
 

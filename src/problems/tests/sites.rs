@@ -1,12 +1,13 @@
 //! Sites and their certificates.
 
+use k8s_openapi::api::networking::v1::Ingress;
 use kagero_records::problems::Severity;
 use kagero_records::site_traffic::{Failure, Origin, SiteTraffic};
 use kagero_records::traffic::RENEW_AT_ANNOTATION;
 use kagero_records::vitals::{IngressEffect, IngressTrouble, Vitals};
-use kagero_resource::ObjectKey;
 use kagero_resource::cache::endings::STOPPED;
 use kagero_resource::cache::lasting_address::SERVICE_LABEL;
+use kagero_resource::{ObjectKey, Writer};
 use serde_json::{Value, json};
 
 use super::{Lab, assert_has};
@@ -308,29 +309,60 @@ fn a_missing_certificate_names_the_brake_or_cert_manager() {
     );
 }
 
+/// The shop's Ingress, which Kagero has served at `10.0.0.1`, gets a class of Traefik.
+fn shop_of_another_class() -> Lab {
+    let mut lab = shop();
+    let addresses = json!([{"type": "InternalIP", "address": "10.0.0.1"}]);
+    lab.world
+        .merge("nodes//n1", json!({"status": {"addresses": addresses}}));
+    lab.settle();
+    let spec = json!({"controller": "traefik.io/ingress-controller"});
+    let class = json!({"metadata": {"name": "theirs"}, "spec": spec});
+    lab.world.create("ingressclasses.networking.k8s.io", class);
+    lab.patch(INGRESS, json!({"spec": {"ingressClassName": "theirs"}}));
+    let status = &lab.world.get(INGRESS).unwrap()["status"];
+    assert_eq!(status["loadBalancer"]["ingress"][0]["ip"], "10.0.0.1");
+    lab
+}
+
+/// Writes the status as another controller does.
+fn publish(lab: &mut Lab, entries: &Value) {
+    let status = json!({"loadBalancer": {"ingress": entries}});
+    let key = ObjectKey::new("default", "front");
+    let request = Writer { user: "traefik" }.patch_status::<Ingress>(&key, status);
+    lab.world.submit(&request);
+}
+
 #[test]
-fn a_class_without_its_controller_takes_its_sites_down() {
-    for (controller, bystander, own) in [
-        ("traefik.io/ingress-controller", "svclb-traefik", "traefik"),
-        ("k8s.io/ingress-nginx", "nginx", "ingress-nginx-controller"),
+fn a_site_without_its_controllers_address_is_a_warning_whatever_pods_are_called() {
+    let mut lab = shop_of_another_class();
+    lab.expect_pending(4);
+    assert_eq!(lab.after(1).problems[0].severity, Severity::Warning);
+    lab.workload("deployments.apps", "traefik", Some(1));
+    lab.run_pods_on("n1");
+    let remedy = lab.expect(0, &["SiteWithoutAddress"]).remedy;
+    assert_has(&remedy, "delete ingressclass theirs");
+    for entry in [
+        json!({"hostname": "outside.test"}),
+        json!({"ip": "10.0.0.1"}),
     ] {
-        let mut lab = shop();
-        let class = json!({"metadata": {"name": "theirs"}, "spec": {"controller": controller}});
-        lab.world.create("ingressclasses.networking.k8s.io", class);
-        lab.patch(INGRESS, json!({"spec": {"ingressClassName": "theirs"}}));
-        lab.workload("deployments.apps", bystander, Some(1));
-        lab.run_pods_on("n1");
-        assert_has(
-            &lab.expect(1, &["SiteDown"]).remedy,
-            "delete ingressclass theirs",
-        );
-        let status = |entries: Value| json!({"status": {"loadBalancer": {"ingress": entries}}});
-        lab.world
-            .merge(INGRESS, status(json!([{"hostname": "outside.test"}])));
-        lab.expect_well();
-        lab.world.merge(INGRESS, status(json!([])));
-        lab.workload("deployments.apps", own, Some(1));
-        lab.run_pods_on("n1");
+        publish(&mut lab, &json!([entry]));
         lab.expect_well();
     }
+    publish(&mut lab, &json!([]));
+    lab.expect(5, &["SiteWithoutAddress"]);
+    lab.delete(SERVICE);
+    lab.expect(0, &["SiteDown"]);
+}
+
+#[test]
+fn kageros_former_address_counts_once_a_load_balancer_has_its_port() {
+    let mut lab = shop_of_another_class();
+    lab.annotate("nodes//n1", "kagero.dev/serves-ingress", Value::Null);
+    lab.annotate("nodes//n2", "kagero.dev/serves-ingress", Value::Null);
+    let balancer = |port: u16| json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": port}]});
+    lab.create("services", "database", balancer(5432));
+    lab.expect(5, &["SiteWithoutAddress"]);
+    lab.create("services", "controller", balancer(443));
+    lab.expect_well();
 }

@@ -47,7 +47,7 @@ reasons! {
     "disruptions": DisruptionBudgetUnmet;
     "members": TenantDown, TenantDegraded;
     "tenant": TenantFailing;
-    "serving": SiteDown, ServiceDown, ApiServiceDown;
+    "serving": SiteDown, SiteWithoutAddress, ServiceDown, ApiServiceDown;
     "answers": SiteFailing;
     "rules": SiteMisconfigured;
     "guards": Unguarded;
