@@ -3,6 +3,10 @@
 //!
 //! A proxy connects from its node's address in the pod network. So does whatever a node forwards for a node port or an
 //! external address. A pod's port that such a Service leads to therefore stays closed.
+//!
+//! The other programs of a proxy's machine have that address too, and are admitted with it. The pod's machine decides,
+//! and sees only the packet: a socket's mark does not travel, and any program may bind to a second address. An address
+//! that only marked packets get would tell them apart, but users' `ipBlock`s name the present one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
