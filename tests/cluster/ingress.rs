@@ -199,3 +199,25 @@ fn a_certificate_is_ordered_again_for_a_new_host_or_server() {
     let secret = machines.kubectl_ok("n1", &["describe", "secret", "web"]);
     assert!(secret.contains(&cluster.pebble.directory_url), "{secret}");
 }
+
+#[test]
+fn a_new_leader_keeps_the_brake_on_repeated_orders() {
+    let mut cluster = Cluster::start();
+    cluster.create_ingress("web", HOST);
+    let machines = &mut cluster.machines;
+    let await_output = |machines: &Machines, arguments: &[&str], text: &str| {
+        until(text, CERTIFICATE_TIMEOUT, || {
+            let output = machines.kubectl("n2", arguments);
+            let output = String::from_utf8_lossy(&output.stdout).into_owned();
+            output.contains(text).then_some(()).ok_or(output)
+        });
+    };
+    let delete = ["delete", "secret", "web", "--wait=false"];
+    for _ in 0..2 {
+        await_output(machines, &delete, "deleted");
+    }
+    await_output(machines, &["get", "secret", "web"], "kubernetes.io/tls");
+    assert_eq!(machines.stop("n1"), Some(0));
+    await_output(machines, &delete, "deleted");
+    await_output(machines, &["get", "events"], "have got 3 certificates");
+}

@@ -8,6 +8,7 @@
 mod brake;
 mod due;
 mod order;
+mod repeats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,6 +32,7 @@ use kagero_resource::limits::shorten_message;
 use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
 use kagero_store::{Record, Revision, View};
 use order::{IssuedCertificate, OrderError};
+use repeats::Repeats;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
@@ -163,7 +165,14 @@ impl AcmeClient {
             let ingresses = served.keys().zip(parts.iter().map(AsRef::as_ref));
             let cert_manager = CertManager::of(&view, ingresses.clone());
             let due = due_certificates(ingresses, &view, &cert_manager, &server, wall_time);
-            (brake.admit(due, cert_manager.is_installed, now), brake)
+            if due.is_empty() {
+                return Default::default();
+            }
+            let repeats = Repeats::read(&view, &server, wall_time);
+            (
+                brake.admit(due, &repeats, cert_manager.is_installed, now),
+                brake,
+            )
         };
         #[expect(
             clippy::disallowed_methods,
@@ -207,13 +216,13 @@ impl AcmeClient {
         let stored = match issued {
             Ok(issued) => {
                 let now = self.deps.clock.wall_time();
-                store_certificate(&due, &issued, &self.options.server, &submit, now).await
+                store_certificate(&due, &issued, &self.options.server, view, &submit, now).await
             }
             Err(error) => Err(error),
         };
         match stored {
-            Ok(renewal) => {
-                self.brake.note_success(due.hosts, renewal, Instant::now());
+            Ok(()) => {
+                self.brake.note_success(&due.hosts);
                 let message = format!(
                     "Got a certificate for {hosts}; it is in Secret {}",
                     due.secret
@@ -252,20 +261,25 @@ impl AcmeClient {
     }
 }
 
-/// Writes a certificate to its Secret. Returns the time until its renewal.
+/// Writes a certificate to its Secret, and counts it.
 async fn store_certificate(
     due: &DueCertificate,
     issued: &IssuedCertificate,
     server: &str,
+    view: &View,
     submit: &Recipient<Submit>,
     now: Timestamp,
-) -> Result<Duration, OrderError> {
+) -> Result<(), OrderError> {
     let certificate = CertificateDer::from_pem_slice(issued.chain.as_bytes()).ok();
     let validity = certificate
         .as_ref()
         .and_then(|certificate| validity(certificate));
     let (not_before, not_after) = validity.ok_or(OrderError::Unreadable)?;
     let renew_at = not_after - not_after.duration_since(not_before) / RENEWAL_DIVISOR;
+    // First, because the authority counts the certificate even if its Secret cannot be written.
+    let counts = Repeats::read(view, server, now).with_certificate(&due.hosts, renew_at);
+    let account = ObjectKey::new(NAMESPACE, ACCOUNT_SECRET);
+    let counted = write(submit, patch("secrets", &account, counts)).await;
     let annotations = json!({RENEW_AT_ANNOTATION: renew_at.to_string(), SERVER_ANNOTATION: server});
     let metadata = json!({"name": due.secret.name, "annotations": annotations});
     let string_data = json!({"tls.crt": issued.chain, "tls.key": issued.key});
@@ -289,7 +303,7 @@ async fn store_certificate(
     if !due::covers(issued.chain.as_bytes(), &due.hosts) {
         return Err(OrderError::LacksHost);
     }
-    Ok(renew_at.duration_since(now).unsigned_abs())
+    counted.map_err(OrderError::Store)
 }
 
 fn patch(plural: &str, key: &ObjectKey, patch: Value) -> Request {

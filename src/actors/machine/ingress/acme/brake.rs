@@ -11,34 +11,29 @@ use kagero_resource::ObjectKey;
 use tokio::time::Instant;
 
 use super::due::DueCertificate;
+use super::repeats::Repeats;
 
-const PAUSE_MAX: Duration = Duration::from_secs(6 * 3_600);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// The pauses after failed orders. Let's Encrypt allows five failures an hour for a host.
 const AFTER_FAILURES: Backoff = Backoff::new(Duration::from_secs(120), PAUSE_MAX);
-/// So many certificates for the same names need no pause. Let's Encrypt issues five a week.
-const REPEATS_FREE: u32 = 3;
-const AFTER_REPEATS: Backoff = Backoff::new(Duration::from_secs(15 * 60), PAUSE_MAX);
-/// An order that comes this long after the last certificate, or at its time of renewal, is no repeat.
-const REPEAT_TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// How long cert-manager has to claim a missing Secret. Helm creates a chart's Ingress before its Certificate.
 const CLAIM_TIME: Duration = Duration::from_secs(10);
 
 /// Other names are another order, so a corrected host does not wait.
 type Hosts = Arc<BTreeSet<String>>;
 
-/// What this process remembers of its orders.
+/// The orders that have failed in this process. A new leader tries them at once: its settings may be corrected, and an
+/// authority forgets failures within an hour.
 #[derive(Clone, Default)]
 pub(super) struct Brake {
     /// Kept while the names are due.
     failed: BTreeMap<Hosts, Pause>,
-    /// Each with the time at which it is forgotten.
-    issued: BTreeMap<Hosts, (Pause, Instant)>,
     missing_since: BTreeMap<ObjectKey, Instant>,
 }
 
 #[derive(Clone)]
 struct Pause {
-    /// The orders in a row that have ended in this way.
+    /// The failures in a row.
     count: u32,
     until: Instant,
     cause: Arc<str>,
@@ -57,12 +52,12 @@ impl Brake {
     pub(super) fn admit(
         &mut self,
         due: Vec<DueCertificate>,
+        repeats: &Repeats<'_>,
         has_cert_manager: bool,
         now: Instant,
     ) -> (Option<DueCertificate>, BTreeSet<Held>) {
         let names: BTreeSet<_> = due.iter().map(|due| &due.hosts).collect();
         self.failed.retain(|hosts, _| names.contains(&**hosts));
-        self.issued.retain(|_, (_, forgotten)| now < *forgotten);
         let earlier = std::mem::take(&mut self.missing_since);
         let (mut next, mut held) = (None, BTreeSet::new());
         for due in due {
@@ -72,23 +67,21 @@ impl Brake {
                 self.missing_since.insert(due.secret.clone(), since);
                 start = since + CLAIM_TIME;
             }
-            let repeats = self.issued.get(&due.hosts).map(|(pause, _)| pause);
-            for (effect, pause) in [
-                (IngressEffect::OrderFailed, self.failed.get(&due.hosts)),
-                (
-                    IngressEffect::OrderBraked,
-                    repeats.filter(|it| now < it.until),
-                ),
-            ] {
-                let Some(pause) = pause else { continue };
-                start = start.max(pause.until);
+            let mut hold = |effect, cause| {
+                let ingress = due.ingress.clone();
                 held.insert(Held {
-                    ingress: due.ingress.clone(),
+                    ingress,
                     effect,
-                    cause: pause.cause.clone(),
+                    cause,
                 });
+            };
+            if let Some(pause) = self.failed.get(&due.hosts) {
+                start = start.max(pause.until);
+                hold(IngressEffect::OrderFailed, pause.cause.clone());
             }
-            if start <= now && next.is_none() {
+            if let Some(cause) = repeats.cause_to_wait(&due.hosts) {
+                hold(IngressEffect::OrderBraked, cause.into());
+            } else if start <= now && next.is_none() {
                 next = Some(due);
             }
         }
@@ -113,34 +106,18 @@ impl Brake {
         delay
     }
 
-    /// The new certificate is to be renewed after `renewal`.
-    pub(super) fn note_success(
-        &mut self,
-        hosts: BTreeSet<String>,
-        renewal: Duration,
-        now: Instant,
-    ) {
-        self.failed.remove(&hosts);
-        let count = self.issued.get(&hosts).map_or(0, |(pause, _)| pause.count) + 1;
-        let excess = count.checked_sub(REPEATS_FREE);
-        let delay = excess.map_or(Duration::ZERO, |excess| AFTER_REPEATS.delay(excess));
-        let cause = format!(
-            "its names have got {count} certificates in a row, none at its time of renewal. To spare the \
-             authority's limits, the next order comes {} min after the last",
-            delay.as_secs() / 60
-        );
-        let pause = Pause {
-            count,
-            until: now + delay,
-            cause: cause.into(),
-        };
-        let forgotten = now + renewal.min(REPEAT_TIME_MAX);
-        self.issued.insert(Arc::new(hosts), (pause, forgotten));
+    pub(super) fn note_success(&mut self, hosts: &BTreeSet<String>) {
+        self.failed.remove(hosts);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
+    use kagero_cluster::testing::store;
+    use kagero_store::Store;
+
+    use super::super::ACCOUNT_SECRET;
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);
@@ -154,26 +131,67 @@ mod tests {
         }
     }
 
+    fn no_repeats() -> Repeats<'static> {
+        Repeats::read(&Store::new().view(), "real", Timestamp::UNIX_EPOCH)
+    }
+
+    /// Whether a new leader orders for `host` at this minute. If so, the order succeeds.
+    fn is_ordered(
+        store: &mut Store,
+        server: &str,
+        host: &str,
+        minute: u32,
+        renewal: Duration,
+    ) -> bool {
+        let now = Timestamp::UNIX_EPOCH + MINUTE * minute;
+        let repeats = Repeats::read(&store.view(), server, now);
+        // Another Secret does not release the brake.
+        let due = vec![missing(&minute.to_string(), host)];
+        let (next, held) = Brake::default().admit(due, &repeats, false, Instant::now());
+        let effect = held.first().map(|it| it.effect);
+        assert_eq!(effect, next.is_none().then_some(IngressEffect::OrderBraked));
+        let Some(due) = next else { return false };
+        let mut account = repeats.with_certificate(&due.hosts, now + renewal);
+        account["metadata"] = serde_json::json!({});
+        let key = format!("secrets/kube-system/{ACCOUNT_SECRET}");
+        store::write(store, &key, Some(&account.to_string()));
+        true
+    }
+
     /// The minutes of an hour in which an order succeeds, if its result is gone `lasts` minutes later.
     fn orders(lasts: usize, renewal: Duration) -> Vec<u32> {
-        let (mut brake, start) = (Brake::default(), Instant::now());
-        let is_ordered = |minute: &u32| {
-            let now = start + MINUTE * *minute;
-            // Neither another Secret nor a time in which nothing is due releases the brake.
-            brake.admit(Vec::new(), false, now);
-            let (next, held) = brake.admit(vec![missing(&minute.to_string(), "a")], false, now);
-            let effect = held.first().map(|it| it.effect);
-            assert_eq!(effect, next.is_none().then_some(IngressEffect::OrderBraked));
-            next.map(|due| brake.note_success(due.hosts, renewal, now))
-                .is_some()
-        };
+        let mut store = Store::new();
+        let is_ordered = |minute: &u32| is_ordered(&mut store, "real", "a", *minute, renewal);
         (0..60).step_by(lasts).filter(is_ordered).collect()
     }
 
     #[test]
-    fn repeated_orders_are_braked_and_renewals_are_not() {
+    fn repeated_orders_are_braked_under_any_leader_and_renewals_are_not() {
         assert_eq!(orders(1, MINUTE * 10_000), [0, 1, 2, 17, 47]);
         assert_eq!(orders(10, MINUTE * 10), [0, 10, 20, 30, 40, 50]);
+    }
+
+    #[test]
+    fn repeats_hold_only_their_names_at_their_server_however_many_others_are_ordered() {
+        let mut store = Store::new();
+        let mut is_ordered = |server, host: &str, minute| {
+            is_ordered(&mut store, server, host, minute, MINUTE * 10_000)
+        };
+        // A leader's clock may be behind that of the last.
+        for minute in [102, 101, 100] {
+            assert!(is_ordered("staging", "a", minute));
+        }
+        assert!(is_ordered("real", "a", 101));
+        for other in 0..300 {
+            assert!(is_ordered("staging", &other.to_string(), 101));
+        }
+        assert!(!is_ordered("staging", "a", 102));
+        assert!(is_ordered("staging", "a", 0), "the clock was far ahead");
+        let view = store.view();
+        assert!(
+            view.range("secrets/")
+                .all(|(_, it)| it.value.len() < 64 << 10)
+        );
     }
 
     #[test]
@@ -184,11 +202,11 @@ mod tests {
             brake.note_failure(missing("a", "a").hosts, "no", now),
             2 * MINUTE
         );
-        let (next, held) = brake.admit(due(), false, now);
+        let (next, held) = brake.admit(due(), &no_repeats(), false, now);
         assert_eq!(next, Some(missing("b", "b")));
         assert_eq!(&*held.first().unwrap().cause, "the order has failed: no");
         assert_eq!(
-            brake.admit(due(), false, now + 2 * MINUTE).0,
+            brake.admit(due(), &no_repeats(), false, now + 2 * MINUTE).0,
             Some(missing("a", "a"))
         );
     }
@@ -201,7 +219,8 @@ mod tests {
             (CLAIM_TIME / 2, false),
             (CLAIM_TIME, true),
         ] {
-            let (next, held) = brake.admit(vec![missing("a", "a")], true, now + later);
+            let (next, held) =
+                brake.admit(vec![missing("a", "a")], &no_repeats(), true, now + later);
             assert_eq!((next.is_some(), held.len()), (is_ordered, 0));
         }
     }

@@ -101,10 +101,16 @@ pub(super) fn covers(chain: &[u8], hosts: &BTreeSet<String>) -> bool {
     })
 }
 
+/// The data of the account's Secret; empty if there is none.
+pub(super) fn account_data(view: &View) -> BTreeMap<String, ByteString> {
+    let record = view.get(&format!("secrets/{NAMESPACE}/{ACCOUNT_SECRET}"));
+    let secret = record.and_then(|it| serde_json::from_slice::<StoredSecret>(&it.value).ok());
+    secret.map_or_default(|it| it.data)
+}
+
 /// The server that is assumed for a certificate without [`SERVER_ANNOTATION`]: that of the earliest known account.
 pub(super) fn first_server(view: &View) -> Option<String> {
-    let record = view.get(&format!("secrets/{NAMESPACE}/{ACCOUNT_SECRET}"))?;
-    let StoredSecret { mut data, .. } = serde_json::from_slice(&record.value).ok()?;
+    let mut data = account_data(view);
     let server = data
         .remove(FIRST_SERVER_KEY)
         .or_else(|| data.remove("server"))?;

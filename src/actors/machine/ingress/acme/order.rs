@@ -8,18 +8,16 @@ use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, ChallengeType, Identifier, NewAccount,
     NewOrder, Order, OrderStatus, RetryPolicy,
 };
-use k8s_openapi::ByteString;
 use kagero_env::acme_http::AcmeHttp;
 use kagero_env::worker_threads::{Panicked, catch_panic_async};
 use kagero_images::run_on_pull_thread;
 use kagero_protocol::messages::Submit;
 use kagero_resource::{ObjectKey, ResourceName, Status};
 use kagero_store::View;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
-use super::due::first_server;
+use super::due::{account_data, first_server};
 use super::{
     ACCOUNT_SECRET, AcmeOptions, CHALLENGES_CONFIG_MAP, FIRST_SERVER_KEY, NAMESPACE, WRITER, patch,
     write,
@@ -190,15 +188,9 @@ async fn load_or_create_account(
     view: &View,
     submit: &Recipient<Submit>,
 ) -> Result<Account, OrderError> {
-    #[derive(Deserialize)]
-    struct AccountSecret {
-        data: std::collections::BTreeMap<String, ByteString>,
-    }
     let builder = Account::builder_with_http(Box::new(AcmeHttp::new()?));
-    let record = view.get(&format!("secrets/{NAMESPACE}/{ACCOUNT_SECRET}"));
-    let stored_secret: Option<AccountSecret> =
-        record.and_then(|record| serde_json::from_slice(&record.value).ok());
-    let field = |name: &str| Some(stored_secret.as_ref()?.data.get(name)?.0.as_slice());
+    let stored = account_data(view);
+    let field = |name: &str| Some(stored.get(name)?.0.as_slice());
     if field("server") == Some(options.server.as_bytes())
         && let Some(credentials) = field("credentials")
         && let Ok(credentials) = serde_json::from_slice::<AccountCredentials>(credentials)
@@ -219,6 +211,7 @@ async fn load_or_create_account(
     let secret = json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": {"name": ACCOUNT_SECRET}, "stringData": string_data,
     });
+    let record = view.get(&format!("secrets/{NAMESPACE}/{ACCOUNT_SECRET}"));
     let request = if record.is_some() {
         patch(
             "secrets",
