@@ -1,8 +1,15 @@
 //! Opens byte streams to ports of pods, directly or through a Service. The API server uses them to reach programs on
 //! any node of the cluster.
 
+use std::cell::OnceCell;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
 use bytes::Bytes;
-use kagero_env::exec::{Exec, ExecOutput};
+use kagero_env::exec::{Exec, ExecError, ExecOutput};
+use kagero_env::network::Stream;
 use kagero_protocol::streams::{OpenStream, StreamTarget};
 use kagero_resource::Status;
 use kagero_resource::cache::SERVICE_NAME_LABEL;
@@ -10,7 +17,9 @@ use kagero_resource::kinds::registry::{self, KindInfo};
 use kagero_resource::schema::json::items;
 use kagero_store::View;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, Join, duplex, join, split};
+use tokio::io::{
+    AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream, Join, ReadBuf, duplex, join, split,
+};
 
 /// The size of the buffer between the pod's connection and the caller, in bytes.
 const PIPE_BYTES: usize = 64 << 10;
@@ -47,7 +56,37 @@ pub fn open_stream_message(pod: &Value, target: StreamTarget) -> Result<OpenStre
 
 /// Turns an open connection to a pod's port into an ordinary byte stream. Such a connection has the same type as a
 /// command in a pod: `stdin` carries the bytes to the port, and `output` carries the bytes from it.
+///
+/// If the connection breaks, as with the pod's node, a read fails after the last byte.
+pub fn port_stream(exec: Exec) -> impl Stream {
+    let end = End::default();
+    let (reader, writer) = pipe(exec, end.clone());
+    join(reader.chain(end), writer)
+}
+
+/// Like [`port_stream`], but a connection that breaks looks like one that the pod has closed.
 pub fn into_stream(exec: Exec) -> Join<DuplexStream, DuplexStream> {
+    let (reader, writer) = pipe(exec, End::default());
+    join(reader, writer)
+}
+
+/// What follows a connection's last byte: nothing, or why it broke.
+#[derive(Clone, Default)]
+struct End(Rc<OnceCell<ExecError>>);
+
+impl AsyncRead for End {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        _: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let error = self.0.get().cloned();
+        Poll::Ready(error.map_or(Ok(()), |error| Err(io::Error::other(error))))
+    }
+}
+
+/// Returns the caller's reader and writer.
+fn pipe(exec: Exec, end: End) -> (DuplexStream, DuplexStream) {
     let (caller_writer, mut from_caller) = duplex(PIPE_BYTES);
     let (caller_reader, pod_end) = duplex(PIPE_BYTES);
     // The caller never writes to its reader. So a read here ends only when the caller has dropped the stream, and
@@ -71,9 +110,18 @@ pub fn into_stream(exec: Exec) -> Join<DuplexStream, DuplexStream> {
         }
     };
     let copy_output = async move {
-        while let Some(ExecOutput::Stdout(bytes)) = output.recv().await {
-            if to_caller.write_all(&bytes).await.is_err() {
-                return;
+        loop {
+            match output.recv().await {
+                Some(ExecOutput::Stdout(bytes)) => {
+                    if to_caller.write_all(&bytes).await.is_err() {
+                        return;
+                    }
+                }
+                Some(ExecOutput::Ended(Err(error))) => {
+                    end.0.get_or_init(|| error);
+                    break;
+                }
+                _ => break,
             }
         }
         // The caller may have closed its end already.
@@ -87,7 +135,7 @@ pub fn into_stream(exec: Exec) -> Join<DuplexStream, DuplexStream> {
             _ = never_written.read_u8() => {}
         }
     });
-    join(caller_reader, caller_writer)
+    (caller_reader, caller_writer)
 }
 
 /// Reads an object from the store as JSON.
@@ -215,6 +263,25 @@ mod tests {
         drop(stream);
         let closed = tokio::time::timeout(std::time::Duration::from_secs(1), pod.closed());
         closed.await.unwrap();
+    }
+
+    #[actix::test]
+    async fn a_connection_that_breaks_does_not_look_closed() {
+        for end in [Ok(0), Err(ExecError::Engine("its node is gone".into()))] {
+            let (pod, output) = tokio::sync::mpsc::channel(2);
+            pod.try_send(ExecOutput::Stdout("half".into())).unwrap();
+            pod.try_send(ExecOutput::Ended(end.clone())).unwrap();
+            let (stdin, size) = (None, None);
+            let mut bytes = Vec::new();
+            let read = port_stream(Exec {
+                stdin,
+                size,
+                output,
+            })
+            .read_to_end(&mut bytes)
+            .await;
+            assert_eq!((&*bytes, read.is_ok()), (&b"half"[..], end.is_ok()));
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use futures::stream::{self, LocalBoxStream, StreamExt};
 use futures::{FutureExt, TryFutureExt};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame};
-use kagero_api::ports::into_stream;
+use kagero_api::ports::port_stream;
 use kagero_env::network::Stream;
 use kagero_outbound::{AbruptEndAllowed, http1_handshake};
 use kagero_protocol::messages::Consistency;
@@ -133,7 +133,7 @@ pub(crate) async fn forward(call: Call, body: CompleteBody) -> Result<HttpRespon
         |why: String| Status::unavailable(format!("error trying to reach service: {why}"));
     let opened = ask(&call.context.state.streams, server.open_message.clone()).await?;
     let opened = opened.map_err(|status| unreachable_error(status.message))?;
-    let stream = into_stream(opened);
+    let stream = port_stream(opened);
     let request = upstream_request(call.request.headers(), method, &target, body.bytes())?;
     let sending = async {
         if server.has_tls {
