@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use hyper::header::{ACCEPT, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use hyper::{Request, Response};
 use kagero_agent::{HttpCheck, Verdict};
-use kagero_outbound::{http1_handshake, http2_builder, unverified_tls_config};
+use kagero_outbound::{header_value, http1_handshake, http2_builder, unverified_tls_config};
 use kagero_resource::urls;
 use rustls::pki_types::ServerName;
 use tokio::io::AsyncReadExt;
@@ -191,7 +191,7 @@ fn request_headers(check: &HttpCheck) -> Result<HeaderMap, String> {
         let name: HeaderName = name
             .parse()
             .map_err(|_| format!("invalid header name {name:?}"))?;
-        let value = HeaderValue::from_bytes(value.as_bytes());
+        let value = header_value(value);
         let value = value.map_err(|_| format!("invalid value of header {name}"))?;
         headers.append(name, value);
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use hyper::header::{HeaderMap, HeaderValue};
+use kagero_outbound::header_value;
 
 use crate::cookies::cookie_values;
 
@@ -131,7 +132,7 @@ impl Session {
         if self.affinity.is_secure.unwrap_or(is_tls) {
             cookie.push_str("; Secure");
         }
-        HeaderValue::try_from(cookie.into_bytes()).ok()
+        header_value(cookie).ok()
     }
 }
 
@@ -170,7 +171,7 @@ mod tests {
             is_persistent,
             ..Affinity::default()
         });
-        let request = HeaderMap::from_iter([(COOKIE, cookie.as_bytes().try_into().unwrap())]);
+        let request = HeaderMap::from_iter([(COOKIE, header_value(cookie).unwrap())]);
         let session = Session::of(&affinity, &request, "web", endpoints, || 0);
         let cookie = session.set_cookie(None, false);
         (

@@ -15,6 +15,7 @@ use std::sync::atomic::AtomicUsize;
 
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode, Version};
+use kagero_outbound::header_value;
 use kagero_suspicion::Suspects;
 use tokio::sync::watch;
 
@@ -161,11 +162,7 @@ impl Forwarder {
         if let Some(auth) = auth {
             auth.apply_to_request(&mut parts.headers);
         }
-        if let Some(Ok(route_host)) = route
-            .host
-            .as_ref()
-            .map(|it| HeaderValue::from_bytes(it.as_bytes()))
-        {
+        if let Some(Ok(route_host)) = route.host.as_ref().map(header_value) {
             parts.headers.insert(header::HOST, route_host);
         }
         let mut response = match self

@@ -68,7 +68,8 @@ pub use holding::{Pods, Prospect, WaitingRoom};
 pub use http1::comparison::compare_with_hyper;
 pub use http2::{Http2Body, Http2Responder, Http2Server, MemoryCheck, PREFACE, read_preface};
 pub use kagero_outbound::{
-    ClientIdentity, connect_tls_unverified, has_only_host_characters, unverified_tls_config,
+    ClientIdentity, connect_tls_unverified, has_only_host_characters, header_value,
+    unverified_tls_config,
 };
 pub use kagero_suspicion::Suspects;
 pub use passwords::Users;

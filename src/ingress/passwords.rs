@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::HeaderValue;
+use kagero_outbound::header_value;
 use md5::{Digest, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use ring::hmac;
@@ -65,7 +66,7 @@ impl fmt::Debug for Users {
 /// The `WWW-Authenticate` header for a realm.
 fn realm_header(realm: &str) -> Result<HeaderValue, String> {
     let realm: String = realm.chars().filter(|c| *c != '"' && *c != '\\').collect();
-    let header = HeaderValue::try_from(format!("Basic realm=\"{realm}\"").into_bytes());
+    let header = header_value(format!("Basic realm=\"{realm}\""));
     header.map_err(|_| "the realm has control characters".to_owned())
 }
 

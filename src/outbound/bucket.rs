@@ -14,7 +14,7 @@ use object_store::{ClientConfigKey, ClientOptions, Error};
 
 use crate::ProxyRule;
 use crate::clients::install_tls_provider;
-use crate::proxy::{ALL_HOSTS, with_remote_names};
+use crate::proxy::with_remote_names;
 
 /// For `with_http_connector` of a store's builder.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl HttpConnector for BucketConnector {
             ReqwestConnector::default().connect(&options)
         };
         // A client without a proxy would take the environment's.
-        let direct = client("http://unused.invalid", ALL_HOSTS)?;
+        let direct = client("http://unused.invalid", "*")?;
         let mut by_proxy = BTreeMap::new();
         for url in rule.http.iter().chain(&rule.https) {
             if !by_proxy.contains_key(url) {

@@ -7,6 +7,7 @@ mod abrupt_end;
 mod bucket;
 mod causes;
 mod clients;
+mod header;
 mod host;
 mod provider;
 mod proxy;
@@ -17,11 +18,12 @@ mod self_signed;
 mod tests;
 mod unverified_tls;
 
-pub use abrupt_end::AbruptEndAllowed;
+pub use abrupt_end::{AbruptEndAllowed, WholeRecords};
 #[cfg(feature = "buckets")]
 pub use bucket::BucketConnector;
 pub use causes::{is_untrusted_certificate, with_tls_limit};
 pub use clients::{Client, client_builder, http1_handshake, http2_builder};
+pub use header::header_value;
 pub use host::has_only_host_characters;
 pub use provider::tls_provider;
 pub use proxy::ProxyRule;

@@ -6,8 +6,6 @@ use std::net::Ipv6Addr;
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 
-/// Every host, in the matcher's syntax. It applies `*` only to names.
-pub(crate) const ALL_HOSTS: &str = "*,0.0.0.0/0,::/0";
 /// A proxy cannot reach this machine's loopback.
 const LOOPBACK_HOSTS: &str = "localhost,127.0.0.0/8,::1";
 /// The clouds' metadata services. Through a proxy, they would answer for the proxy's machine, with its credentials.
@@ -98,7 +96,7 @@ impl ProxyRule {
             .split(',')
             .chain(self.metadata_hosts.split(','));
         let hosts = hosts.map(|host| match host.trim() {
-            "*" => ALL_HOSTS,
+            "*" => "*",
             host if host.parse::<Ipv6Addr>().is_ok() => host,
             host => host
                 .strip_suffix(&port)

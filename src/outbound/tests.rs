@@ -280,3 +280,56 @@ fn a_valid_certificate_that_is_refused_gets_the_limit_and_the_remedy() {
         assert_eq!(is_untrusted_certificate(&error), is_untrusted);
     }
 }
+
+/// What a client reads of two records without `close_notify`, if their last `cut_bytes` are lost.
+async fn read_records(cut_bytes: usize) -> std::io::Result<String> {
+    use std::io::Write;
+
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate = rcgen::CertificateParams::default().self_signed(&key);
+    let tls = rustls::ServerConfig::builder_with_provider(crate::tls_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(
+            vec![certificate.unwrap().into()],
+            key.serialize_der().try_into().unwrap(),
+        );
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls.unwrap()));
+    // The server's headers arrive in pieces.
+    let (down, up) = (tokio::io::duplex(3), tokio::io::duplex(1 << 16));
+    let (near, far) = (tokio::io::join(down.0, up.0), tokio::io::join(up.1, down.1));
+    let serve = async {
+        let (mut wire, mut tls) = acceptor.accept(far).await.unwrap().into_inner();
+        let mut records = Vec::new();
+        for text in ["first", "last"] {
+            tls.writer().write_all(text.as_bytes()).unwrap();
+            tls.write_tls(&mut records).unwrap();
+        }
+        records.truncate(records.len() - cut_bytes);
+        wire.write_all(&records).await.unwrap();
+    };
+    let read = async {
+        let mut stream = AbruptEndAllowed(connect_tls_unverified(near, None).await.unwrap());
+        let mut text = String::new();
+        stream.read_to_string(&mut text).await.map(|_| text)
+    };
+    tokio::join!(read, serve).0
+}
+
+#[tokio::test]
+async fn tls_may_end_without_notice_only_between_records() {
+    // The header, "last", its type and the tag.
+    let last_bytes = 5 + 4 + 1 + 16;
+    assert_eq!(read_records(0).await.unwrap(), "firstlast");
+    assert_eq!(read_records(last_bytes).await.unwrap(), "first");
+    for cut_bytes in 1..last_bytes {
+        read_records(cut_bytes).await.unwrap_err();
+    }
+}
+
+#[test]
+fn a_header_takes_any_text_without_control_characters() {
+    assert_eq!(header_value("会員").unwrap().as_bytes(), "会員".as_bytes());
+    header_value("a\r\nb: c").unwrap_err();
+}

@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::abrupt_end::WholeRecords;
 use crate::causes::with_tls_limit;
 use crate::public_key::{PublicKey, certified_key};
 
@@ -22,14 +23,14 @@ pub type ClientIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)
 pub async fn connect_tls_unverified<S>(
     stream: S,
     client_identity: Option<ClientIdentity>,
-) -> io::Result<TlsStream<S>>
+) -> io::Result<TlsStream<WholeRecords<S>>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let tls = unverified_tls_config(client_identity).map_err(io::Error::other)?;
     let name = ServerName::try_from("pod.invalid").map_err(io::Error::other)?;
     TlsConnector::from(Arc::new(tls))
-        .connect(name, stream)
+        .connect(name, WholeRecords::new(stream))
         .await
         .map_err(with_tls_limit)
 }

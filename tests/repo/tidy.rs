@@ -305,9 +305,29 @@ fn src_does_not_name_the_simulator(source: &Source) -> Violations {
         .collect()
 }
 
+/// Clippy cannot forbid one type's `TryFrom`. actix-web's own `HeaderValue` takes all text.
+fn headers_take_all_text(source: &Source) -> Violations {
+    if !source.path.starts_with("src/") || source.code.contains("use actix_web::http::header") {
+        return Violations::new();
+    }
+    let found = ["HeaderValue::from_str", "HeaderValue::try_from"]
+        .iter()
+        .flat_map(|word| source.word_offsets(word));
+    found
+        .filter(|offset| !source.in_test(*offset))
+        .map(|offset| {
+            violation(
+                source,
+                offset,
+                "this refuses text beyond ASCII: outbound::header_value",
+            )
+        })
+        .collect()
+}
+
 type Rule = fn(&Source) -> Violations;
 
-const RULES: [Rule; 9] = [
+const RULES: [Rule; 10] = [
     rooms_import_in_order,
     actors_import_in_order,
     pure_rooms_are_pure,
@@ -315,6 +335,7 @@ const RULES: [Rule; 9] = [
     only_tests_unwrap,
     nothing_is_unfinished,
     maps_are_ordered,
+    headers_take_all_text,
     src_does_not_name_the_simulator,
     waits::commands_share_one_wait,
 ];
@@ -575,6 +596,12 @@ fn forbidden_words_are_found() {
         path,
         &hash_import,
         "use std::collections::BTreeMap;",
+    );
+    assert_rule(
+        headers_take_all_text,
+        path,
+        "fn f() { HeaderValue::try_from(name); }",
+        "fn f() { header_value(name); }",
     );
     let simulator_import = format!("use {SIMULATOR_CRATE}::net;");
     assert_rule(

@@ -4,8 +4,9 @@
 use std::io;
 
 use hyper::HeaderMap;
-use hyper::header::{HOST, HeaderName, HeaderValue};
+use hyper::header::{HOST, HeaderName};
 use kagero_env::network::BoxStream;
+use kagero_outbound::header_value;
 use kagero_resource::discovery::extensions::Extension;
 use kagero_resource::rbac::User;
 use kagero_trust::ChainAndKey;
@@ -46,11 +47,14 @@ pub fn set_request_headers(
     server: &Extension,
     user: &User,
 ) -> io::Result<()> {
-    headers.insert(HOST, header_value(&service_host_name(server))?);
-    set_user_headers(headers, user)
+    headers.insert(
+        HOST,
+        header_value(service_host_name(server)).map_err(io::Error::other)?,
+    );
+    set_user_headers(headers, user).map_err(io::Error::other)
 }
 
-fn set_user_headers(headers: &mut HeaderMap, user: &User) -> io::Result<()> {
+fn set_user_headers(headers: &mut HeaderMap, user: &User) -> hyper::http::Result<()> {
     headers.insert("x-remote-user", header_value(&user.name)?);
     if !user.uid.is_empty() {
         headers.insert("x-remote-uid", header_value(&user.uid)?);
@@ -60,16 +64,12 @@ fn set_user_headers(headers: &mut HeaderMap, user: &User) -> io::Result<()> {
     }
     for (name, values) in &user.extra {
         let name = format!("x-remote-extra-{}", escape_extra_key(name));
-        let name = HeaderName::try_from(name).map_err(io::Error::other)?;
+        let name = HeaderName::try_from(name)?;
         for extra_value in values {
             headers.append(name.clone(), header_value(extra_value)?);
         }
     }
     Ok(())
-}
-
-fn header_value(text: &str) -> io::Result<HeaderValue> {
-    HeaderValue::from_bytes(text.as_bytes()).map_err(io::Error::other)
 }
 
 /// Percent-encodes a key of the user's extra data, because not all characters are allowed in a header name.

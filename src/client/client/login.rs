@@ -8,10 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName};
 use jiff::Timestamp;
 use kagero_io::clock::{Clock, SystemClock};
 use kagero_io::network::Network;
+use kagero_outbound::header_value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -188,7 +189,7 @@ impl User {
         };
         let mut headers = self.impersonation.clone();
         if let Some(authorization) = grant.authorization {
-            let value = HeaderValue::from_bytes(authorization.as_bytes());
+            let value = header_value(authorization);
             headers.insert(
                 AUTHORIZATION,
                 value.context("the token has a line break or a control character")?,
@@ -256,7 +257,7 @@ fn impersonation(user: &Entry) -> anyhow::Result<HeaderMap> {
     for (name, value) in pairs {
         if let Some(value) = text(value) {
             let name = HeaderName::try_from(format!("impersonate-{name}"))?;
-            headers.try_append(name, HeaderValue::from_bytes(value.as_bytes())?)?;
+            headers.try_append(name, header_value(value)?)?;
         }
     }
     if !headers.is_empty() && user.text("as").is_none() {

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::path::Path;
 
+use kagero_outbound::header_value;
 use reqwest::header::HeaderValue;
 use tokio::time::Instant;
 
@@ -59,7 +60,7 @@ fn read_file(path: &Path) -> Result<HeaderValue, String> {
 fn bearer(text: &str) -> Result<HeaderValue, String> {
     let token = text.trim_start_matches('\u{feff}').trim();
     let is_word = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
-    let header = HeaderValue::from_str(&format!("Bearer {token}"))
+    let header = header_value(format!("Bearer {token}"))
         .ok()
         .filter(|_| is_word);
     let mut header = header.ok_or("--manifests-token: expected one line with only the token")?;

@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http_auth::ChallengeRef;
 use http_auth::parser::ChallengeParser;
+use kagero_outbound::header_value;
 use reqwest::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Response, Url};
 use serde::Deserialize;
@@ -219,7 +220,7 @@ fn authorization_from_login(login: Option<&Login>) -> Result<Option<HeaderValue>
 }
 
 fn sensitive_header(text: &str) -> Result<HeaderValue, ImageError> {
-    let header = HeaderValue::from_bytes(text.as_bytes());
+    let header = header_value(text);
     let mut header = header.map_err(|_| {
         ImageError::Unauthorized(
             "a token contains bytes that are not allowed in a header".to_owned(),

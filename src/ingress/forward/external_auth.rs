@@ -10,8 +10,9 @@ use std::sync::Arc;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Uri};
+use kagero_outbound::header_value;
 
-use super::routing::{copy_for_request, header_value, rewrite_or_redirect, round_robin};
+use super::routing::{copy_for_request, expanded_header, rewrite_or_redirect, round_robin};
 use super::variables::{Variables, escape, has_only_known_variables};
 use super::{
     Client, Forwarder, PATH_BYTES_MAX, normalize_host, remove_headers_in_any_spelling,
@@ -144,7 +145,7 @@ impl ExternalAuth {
             let separator = if location.contains('?') { "&" } else { "?" };
             location.extend([separator, name, "=", &escape(&original.url())]);
         }
-        HeaderValue::try_from(location.into_bytes()).ok()
+        header_value(location).ok()
     }
 }
 
@@ -298,14 +299,14 @@ fn auth_request(
         (AUTH_REDIRECT, original.path_and_query()),
     ] {
         remove_headers_in_any_spelling(&mut parts.headers, &[name.as_str()]);
-        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
+        if let Ok(value) = header_value(value) {
             parts.headers.insert(name, value);
         }
     }
     let mut added_bytes = 0;
     for (name, template) in &options.headers {
         remove_headers_in_any_spelling(&mut parts.headers, &[name.as_str()]);
-        let value = header_value(
+        let value = expanded_header(
             original
                 .expand(template)
                 .filter(|_| added_bytes <= ADDED_HEADERS_BYTES_MAX),

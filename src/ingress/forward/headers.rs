@@ -1,6 +1,7 @@
 //! Which headers pass the proxy, and which it adds.
 
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use kagero_outbound::header_value;
 
 use super::Client;
 use crate::http1::tokens;
@@ -107,14 +108,14 @@ pub(crate) fn rewrite_headers_for_backend(
         headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
         headers.insert(header::UPGRADE, protocol);
     }
-    let address = HeaderValue::try_from(client.address.to_canonical().to_string());
+    let address = header_value(client.address.to_canonical().to_string());
     let address = address.expect("an IP address is always a valid header value");
     headers.insert(FORWARDED_FOR, address.clone());
     headers.insert(REAL_IP, address);
     let scheme = if client.is_tls { "https" } else { "http" };
     headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
     headers.insert(FORWARDED_PORT, client.port.into());
-    if let Ok(host) = HeaderValue::try_from(host) {
+    if let Ok(host) = header_value(host) {
         headers.insert(FORWARDED_HOST, host.clone());
         headers.insert(header::HOST, host);
     }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
-use kagero_outbound::has_only_host_characters;
+use kagero_outbound::{has_only_host_characters, header_value};
 
 use super::variables::{Variables, is_redirect_target};
 use super::visitor::{claims_tls, passed_on_headers, visitor_behind};
@@ -126,7 +126,7 @@ impl Forwarder {
             return Err(redirect_to_https(&variables, tls_port).into());
         }
         if let Some(prefix) = &route.forwarded_prefix {
-            headers.push((FORWARDED_PREFIX, header_value(variables.expand(prefix))?));
+            headers.push((FORWARDED_PREFIX, expanded_header(variables.expand(prefix))?));
         }
         check_body_length(route, request.headers())?;
         let (route, session) = self.choose_endpoints(&route_match, request.headers());
@@ -255,7 +255,7 @@ fn redirect_to_https(request: &Variables, tls_port: u16) -> Response<BoxedBody> 
 
 fn redirect(code: StatusCode, location: Option<String>) -> Response<BoxedBody> {
     let mut response = text_response(code, code.to_string());
-    match header_value(location) {
+    match expanded_header(location) {
         Ok(location) => response.headers_mut().insert(header::LOCATION, location),
         Err(refusal) => return *refusal,
     };
@@ -263,9 +263,9 @@ fn redirect(code: StatusCode, location: Option<String>) -> Response<BoxedBody> {
 }
 
 /// Converts a result of [`Variables::expand`].
-pub(super) fn header_value(expanded: Option<String>) -> Result<HeaderValue, OwnResponse> {
+pub(super) fn expanded_header(expanded: Option<String>) -> Result<HeaderValue, OwnResponse> {
     expanded
-        .and_then(|text| text.into_bytes().try_into().ok())
+        .and_then(|text| header_value(text).ok())
         .ok_or_else(|| unusable_result().into())
 }
 

@@ -13,6 +13,7 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response};
+use kagero_outbound::header_value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join};
 use tokio::time::{sleep, timeout};
 
@@ -235,7 +236,7 @@ impl Responder {
 )]
 pub(crate) fn date() -> HeaderValue {
     let date = httpdate::fmt_http_date(SystemTime::now());
-    HeaderValue::try_from(date).expect("a date is a valid header value")
+    header_value(date).expect("a date is a valid header value")
 }
 
 #[cfg(test)]

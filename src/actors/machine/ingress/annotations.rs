@@ -10,8 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use hyper::header::{self, HeaderValue};
-use kagero_ingress::{AddressRanges, Affinity, AuthOptions, CanaryRule, Cors, Protocol, Redirect};
+use hyper::header;
+use kagero_ingress::{
+    AddressRanges, Affinity, AuthOptions, CanaryRule, Cors, Protocol, Redirect, header_value,
+};
 pub(super) use kagero_records::traffic::BasicAuthSettings;
 use kagero_records::traffic::basic_auth;
 use kagero_resource::cache::crossings::LOGIN_NAMESPACE;
@@ -239,7 +241,7 @@ fn cors(values: &Values) -> Cors {
     ];
     let headers = headers.into_iter().filter_map(|(name, list)| {
         let line = list?.split_whitespace().collect::<Vec<_>>().join(" ");
-        Some((name, HeaderValue::try_from(line.into_bytes()).ok()?))
+        Some((name, header_value(line).ok()?))
     });
     let origins = list_items(values.text("cors-allow-origin").unwrap_or_default());
     Cors {
