@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -64,12 +63,15 @@ def copy_with_libraries(name: str, root: Path, packages: Path) -> None:
     path = Path(shutil.which(name) or name)
     source = next((each for each in (packages / path.relative_to("/"), path) if each.exists()), path)
     variables = os.environ | {"LD_LIBRARY_PATH": ":".join(map(str, packages.glob("**/lib/*-linux-gnu")))}
-    # It fails for a file that is no program, which then has no libraries.
-    libraries = subprocess.run(["ldd", source], capture_output=True, text=True, env=variables, check=False).stdout
-    for file in [source, *map(Path, re.findall(r"(/\S+) \(0x", libraries))]:
-        target = root / file.relative_to(packages if file.is_relative_to(packages) else "/")
-        target.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(file, target)
+    target = root / path.relative_to("/")
+    target.parent.mkdir(parents=True, exist_ok=True)
+    shutil.copy(source, target)
+    subprocess.run([TOOLS / "libraries-of", root, source], env=variables, check=True)
+    # The packages' libraries belong where they would be installed.
+    unpacked = root / packages.relative_to("/")
+    if unpacked.exists():
+        shutil.copytree(unpacked, root, dirs_exist_ok=True)
+        shutil.rmtree(unpacked)
 
 
 def pack(root: Path, name: str, config: Json) -> None:
