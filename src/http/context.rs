@@ -13,7 +13,7 @@ use kagero_protocol::inquiry::AskLeader;
 use kagero_protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
 use kagero_resource::bound_objects::BoundMetadataCache;
 use kagero_resource::plan::may_need_webhooks;
-use kagero_resource::{ObjectKey, Reply, Request, Status};
+use kagero_resource::{AuthenticatedRequest, ObjectKey, Reply, Status};
 use kagero_store::{Revision, View};
 
 use super::state::State;
@@ -196,7 +196,7 @@ impl Context {
     /// while it waits for the webhooks.
     pub(crate) async fn submit(
         &self,
-        request: Request,
+        request: AuthenticatedRequest,
         seat: Option<Seat>,
         needs: &WriteNeeds,
     ) -> Result<Reply, Status> {
@@ -205,14 +205,18 @@ impl Context {
         let stored_bytes = stored.map_or(0, |record| record.value.len());
         // Even for a short patch, the write holds two copies of the object: the new value and the reply.
         let _copies = self.budget.reserve_decoded_bytes(2 * stored_bytes)?;
+        let admission = &self.state.admission;
         if may_need_webhooks(&view, &request) {
             drop((view, seat));
-            let admission = &self.state.admission;
-            return Box::pin(admission.write(request, async || self.seat_for(needs).await)).await;
+            let write = admission.write_authenticated(request, async || self.seat_for(needs).await);
+            return Box::pin(write).await;
         }
         drop(view);
         // Writes and reads have deadlines of their own, so they need no timer here.
-        Submit::one(&self.state.submit, request).await
+        match request.sender {
+            Some(_) => Box::pin(admission.submit(request)).await,
+            None => Submit::one(&self.state.submit, request.request).await,
+        }
     }
 
     /// Returns a view (a snapshot of the store) that is as new as `consistency` requires.

@@ -173,7 +173,7 @@ impl Wiring {
             workers,
         );
         let (planner, submit) = (store.clone().recipient(), store.clone().recipient());
-        let admission = Admission::new(
+        let admission = Admission::authenticated(
             planner,
             submit,
             webhooks,

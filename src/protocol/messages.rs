@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::external_calls::Question;
-use kagero_resource::{Reply, Request, Status};
+use kagero_resource::{AuthenticatedRequest, Reply, Request, Status};
 use kagero_store::{Event, Revision, View};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -59,6 +59,16 @@ impl Submit {
 #[derive(Message, Debug)]
 #[rtype(result = "Result<Vec<Question>, Status>")]
 pub struct GetWebhookCalls(pub Arc<Request>, pub Consistency);
+
+/// Like [`GetWebhookCalls`], with all that is known of the sender.
+#[derive(Message, Debug)]
+#[rtype(result = "Result<Vec<Question>, Status>")]
+pub struct GetQuestions(pub Arc<AuthenticatedRequest>, pub Consistency);
+
+/// Like [`Submit`], for one request with all that is known of its sender.
+#[derive(Message, Debug)]
+#[rtype(result = "Result<Reply, Status>")]
+pub struct SubmitAuthenticated(pub AuthenticatedRequest);
 
 /// The maximum number of requests in one [`Submit`]. The caller must split longer lists.
 pub const SUBMIT_REQUESTS_MAX: usize = 1_024;

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::rbac::User;
 use super::schema::json::{hash, non_empty_str};
 
 /// The default port of a webhook's Service.
@@ -109,17 +108,14 @@ pub(crate) fn decode_base64(text: &Value) -> Vec<u8> {
     decoded.unwrap_or_default()
 }
 
-/// The answers that a write has received so far, and what its questions are made of: the time, the random seed and the
-/// sender. These must be the same whenever the write is planned. Otherwise a new object would have a different UID in
-/// each question.
+/// The answers that a write has received so far, plus the time and the random seed. The time and the seed must be the
+/// same whenever the write is planned. Otherwise a new object would have a different UID in each question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answers {
     /// The time at which the write was first planned.
     pub now: Timestamp,
     /// The seed for random numbers. It is secret, so a client cannot construct two questions with the same id.
     pub seed: u64,
-    /// The client as it was authenticated. A request itself has only its name and groups.
-    pub(crate) sender: Option<User>,
     by_question: BTreeMap<u64, Arc<Answer>>,
 }
 
@@ -129,18 +125,7 @@ impl Answers {
         Self {
             now,
             seed,
-            sender: None,
             by_question: BTreeMap::new(),
-        }
-    }
-
-    /// Tells admission all that is known of the request's user.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn sent_by(self, sender: User) -> Self {
-        Self {
-            sender: Some(sender),
-            ..self
         }
     }
 

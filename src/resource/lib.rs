@@ -49,8 +49,8 @@ pub use kagero_image_reference as image;
 pub use plan::{plan, scale_of};
 pub use request::writer::Writer;
 pub use request::{
-    ConnectionTier, Deletion, Options, PatchType, Plan, PlanInputs, PlannedReply, Precondition,
-    Reply, ReplyRevision, Request, ResourceName, Status, Verb,
+    AuthenticatedRequest, ConnectionTier, Deletion, Options, PatchType, Plan, PlanInputs,
+    PlannedReply, Precondition, Reply, ReplyRevision, Request, ResourceName, Status, Verb,
 };
 pub use validate::certificates::CLIENT_SIGNER;
 pub use version::ReportedVersion;

@@ -18,7 +18,8 @@ use super::external_calls::Question;
 use super::kinds::registry::{AnyKind, KindInfo};
 use super::rbac::{Authorizer, MASTERS, User};
 use super::request::{
-    Annotations, Plan, PlanInputs, PlannedReply, Reply, ReplyRevision, Request, Status, Verb,
+    Annotations, AuthenticatedRequest, Plan, PlanInputs, PlannedReply, Reply, ReplyRevision,
+    Request, Status, Verb,
 };
 use super::schema::always;
 use super::validate::{self, Causes};
@@ -127,7 +128,19 @@ pub fn plan_again(
     inputs: &mut PlanInputs<'_>,
     first_revision: Revision,
 ) -> Result<Plan, Status> {
-    let (plan, questions) = plan_with_questions(view, request, inputs, first_revision);
+    plan_for_sender(view, (request, None), inputs, first_revision)
+}
+
+/// The parts of an [`AuthenticatedRequest`]. They are borrowed, so that a bare request needs no copy.
+type RequestAndSender<'a> = (&'a Request, Option<&'a User>);
+
+fn plan_for_sender(
+    view: &View,
+    write: RequestAndSender<'_>,
+    inputs: &mut PlanInputs<'_>,
+    first_revision: Revision,
+) -> Result<Plan, Status> {
+    let (plan, questions) = plan_with_questions(view, write, inputs, first_revision);
     if questions.is_empty() {
         return plan;
     }
@@ -144,7 +157,26 @@ pub fn questions(
     request: &Request,
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Vec<Question>, Status> {
-    let (plan, questions) = plan_with_questions(view, request, inputs, view.revision());
+    questions_for_sender(view, (request, None), inputs)
+}
+
+impl AuthenticatedRequest {
+    /// Like [`questions`].
+    pub fn questions(
+        &self,
+        view: &View,
+        inputs: &mut PlanInputs<'_>,
+    ) -> Result<Vec<Question>, Status> {
+        questions_for_sender(view, (self, self.sender.as_ref()), inputs)
+    }
+}
+
+fn questions_for_sender(
+    view: &View,
+    write: RequestAndSender<'_>,
+    inputs: &mut PlanInputs<'_>,
+) -> Result<Vec<Question>, Status> {
+    let (plan, questions) = plan_with_questions(view, write, inputs, view.revision());
     if questions.is_empty() {
         plan?;
     }
@@ -153,7 +185,7 @@ pub fn questions(
 
 fn plan_with_questions(
     view: &View,
-    request: &Request,
+    write @ (request, _): RequestAndSender<'_>,
     inputs: &mut PlanInputs<'_>,
     first_revision: Revision,
 ) -> (Result<Plan, Status>, Vec<Question>) {
@@ -168,16 +200,16 @@ fn plan_with_questions(
                 entropy: &mut entropy,
                 pod_security: inputs.pod_security,
             };
-            plan_once(view, request, &mut inputs, first_revision, &questions)
+            plan_once(view, write, &mut inputs, first_revision, &questions)
         }
-        None => plan_once(view, request, inputs, first_revision, &questions),
+        None => plan_once(view, write, inputs, first_revision, &questions),
     };
     (plan, questions.into_inner())
 }
 
 fn plan_once(
     view: &View,
-    request: &Request,
+    (request, sender): RequestAndSender<'_>,
     inputs: &mut PlanInputs<'_>,
     first_revision: Revision,
     questions: &RefCell<Vec<Question>>,
@@ -189,6 +221,7 @@ fn plan_once(
     let ctx = Context {
         view,
         request,
+        sender,
         kind: &kind.info(),
         first_revision,
         questions,
@@ -269,6 +302,8 @@ impl PlannedReply {
 struct Context<'a> {
     view: &'a View,
     request: &'a Request,
+    /// See [`AuthenticatedRequest::sender`].
+    sender: Option<&'a User>,
     kind: &'a KindInfo<'a>,
     /// The revision at which the request was first planned.
     first_revision: Revision,

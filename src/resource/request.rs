@@ -11,6 +11,7 @@ pub(crate) mod writer;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use serde_json::Value;
 
 use crate::admission::pod_security::Level as PodSecurity;
 use crate::external_calls::Answers;
+use crate::rbac::User;
 
 pub use writer::BACKUP_USER;
 
@@ -66,6 +68,30 @@ pub struct Request {
     /// The user's groups. Every external client has at least one group. Kagero's own components have no groups, and are
     /// exempt from the checks against privilege escalation.
     pub groups: Vec<String>,
+}
+
+/// A [`Request`] with all that authentication has found out about its sender. This is what a node plans.
+#[derive(Clone, Debug)]
+pub struct AuthenticatedRequest {
+    /// The write.
+    pub request: Request,
+    /// The sender with its `uid` and `extra`. `None` if it has only the name and the groups that `request` has.
+    pub sender: Option<User>,
+}
+
+impl From<Request> for AuthenticatedRequest {
+    fn from(request: Request) -> Self {
+        let sender = None;
+        Self { request, sender }
+    }
+}
+
+impl Deref for AuthenticatedRequest {
+    type Target = Request;
+
+    fn deref(&self) -> &Request {
+        &self.request
+    }
 }
 
 /// The prefix of the user names of Kagero's own components. External clients never get a name with this prefix.

@@ -22,15 +22,15 @@ use kagero_env::tcp::Tcp;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_http::State;
 use kagero_protocol::messages::{
-    ClusterStatus, DescribeCluster, GetView, GetWebhookCalls, LogStream, MeasureCluster,
-    MemberStatus, OpenLog, Recover, Recovery, SUBMIT_REQUESTS_MAX, Submit, Subscription,
+    ClusterStatus, DescribeCluster, GetQuestions, GetView, LogStream, MeasureCluster, MemberStatus,
+    OpenLog, Recover, Recovery, SUBMIT_REQUESTS_MAX, Submit, SubmitAuthenticated, Subscription,
     WATCH_BATCHES_MAX, Watch,
 };
 use kagero_protocol::streams::{OpenStream, StreamTarget};
 use kagero_resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
 use kagero_resource::external_calls::Question;
-use kagero_resource::plan::{plan, questions};
-use kagero_resource::{Plan, PlanInputs, PodSecurity, Reply, Request, Status};
+use kagero_resource::plan::Batch;
+use kagero_resource::{AuthenticatedRequest, Plan, PlanInputs, PodSecurity, Reply, Status};
 use kagero_store::{Command, Event, Outcome, ProposalId, Revision, Store, View};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -102,7 +102,8 @@ impl Backend {
         .start()
     }
 
-    fn write(&mut self, request: &Request) -> Result<Reply, Status> {
+    fn write(&mut self, request: &AuthenticatedRequest) -> Result<Reply, Status> {
+        let view = self.store.view();
         let mut inputs = PlanInputs {
             now: self.clock.wall_time(),
             entropy: &mut self.entropy,
@@ -112,7 +113,8 @@ impl Backend {
             transactions,
             reply,
             ..
-        } = plan(&self.store.view(), request, &mut inputs)?;
+        } = Batch::new(&view, view.revision()).plan_authenticated(request, &mut inputs)?;
+        drop(view);
         for transaction in transactions {
             self.sequence += 1;
             let applied = self.store.apply(&Command {
@@ -153,16 +155,30 @@ impl Handler<Submit> for Backend {
 
     fn handle(&mut self, submit: Submit, _: &mut Self::Context) -> Self::Result {
         assert!(submit.0.len() <= SUBMIT_REQUESTS_MAX);
-        MessageResult(submit.0.iter().map(|request| self.write(request)).collect())
+        MessageResult(
+            submit
+                .0
+                .into_iter()
+                .map(|request| self.write(&request.into()))
+                .collect(),
+        )
     }
 }
 
-impl Handler<GetWebhookCalls> for Backend {
+impl Handler<SubmitAuthenticated> for Backend {
+    type Result = Result<Reply, Status>;
+
+    fn handle(&mut self, submit: SubmitAuthenticated, _: &mut Self::Context) -> Self::Result {
+        self.write(&submit.0)
+    }
+}
+
+impl Handler<GetQuestions> for Backend {
     type Result = Result<Vec<Question>, Status>;
 
     fn handle(
         &mut self,
-        GetWebhookCalls(request, _): GetWebhookCalls,
+        GetQuestions(request, _): GetQuestions,
         _: &mut Self::Context,
     ) -> Self::Result {
         let mut inputs = PlanInputs {
@@ -171,7 +187,7 @@ impl Handler<GetWebhookCalls> for Backend {
             pod_security: PodSecurity::default(),
         };
         let view = self.store.view();
-        questions(&view, &request, &mut inputs)
+        request.questions(&view, &mut inputs)
     }
 }
 
@@ -470,7 +486,7 @@ pub fn state(backend: &Addr<Backend>) -> State {
     );
     State {
         submit: backend.clone().recipient(),
-        admission: Admission::new(
+        admission: Admission::authenticated(
             backend.clone().recipient(),
             backend.clone().recipient(),
             webhooks,

@@ -10,17 +10,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Recipient;
+use actix::{Message, Recipient};
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::memory::{Class, Memory, Reservation};
 use kagero_protocol::errors::stopping;
-use kagero_protocol::messages::{Consistency, GetWebhookCalls, Submit};
+use kagero_protocol::messages::{
+    Consistency, GetQuestions, GetWebhookCalls, Submit, SubmitAuthenticated,
+};
 use kagero_resource::external_calls::{Answers, Question};
 use kagero_resource::grounds::Ground;
 use kagero_resource::schema::json::memory_bytes;
-use kagero_resource::{Reply, Request, Status};
+use kagero_resource::{AuthenticatedRequest, Reply, Request, Status};
 use rand::RngCore;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -40,11 +44,45 @@ fn question_bytes(question: &Question) -> usize {
     memory_bytes(&question.body) + question.server.ca_bundle.len()
 }
 
+/// Sends a message, and returns the answer. Unlike a `Recipient`, it can lead to an actor that takes bare requests.
+type Sender<M> = Rc<dyn Fn(M) -> LocalBoxFuture<'static, <M as Message>::Result>>;
+
+fn sender_to<M, T>(recipient: Recipient<M>) -> Sender<M>
+where
+    M: Message<Result = Result<T, Status>> + Send + 'static,
+    T: Send + 'static,
+{
+    Rc::new(move |message| {
+        Box::pin(
+            recipient
+                .send(message)
+                .map(|it| it.map_err(|_| stopping())?),
+        )
+    })
+}
+
+fn bare_planner(planner: Recipient<GetWebhookCalls>) -> Sender<GetQuestions> {
+    let send = sender_to(planner);
+    Rc::new(move |GetQuestions(write, consistency)| {
+        send(GetWebhookCalls(
+            Arc::new(write.request.clone()),
+            consistency,
+        ))
+    })
+}
+
+fn bare_submit(submit: Recipient<Submit>) -> Sender<SubmitAuthenticated> {
+    Rc::new(move |SubmitAuthenticated(write)| {
+        let replies = Submit(vec![write.request]).to(&submit);
+        Box::pin(async { replies.await.pop().ok_or_else(stopping)? })
+    })
+}
+
 /// Runs writes through the admission webhooks. Cheap to clone.
 #[derive(Clone)]
 pub struct Admission {
-    planner: Recipient<GetWebhookCalls>,
-    submit: Recipient<Submit>,
+    planner: Sender<GetQuestions>,
+    submit: Sender<SubmitAuthenticated>,
     webhooks: Webhooks,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
@@ -52,7 +90,7 @@ pub struct Admission {
 
 /// One write, and its webhook calls.
 struct Calls {
-    request: Arc<Request>,
+    request: Arc<AuthenticatedRequest>,
     /// The state on which the request is planned.
     consistency: Consistency,
     deadline: Instant,
@@ -64,6 +102,7 @@ struct Calls {
 
 impl Admission {
     /// Creates the service. It asks `planner` which webhooks a write needs, and sends the admitted write to `submit`.
+    /// These messages have no room for a sender's `uid` and `extra`.
     pub fn new(
         planner: Recipient<GetWebhookCalls>,
         submit: Recipient<Submit>,
@@ -72,8 +111,26 @@ impl Admission {
         entropy: Entropy,
     ) -> Self {
         Self {
-            planner,
-            submit,
+            planner: bare_planner(planner),
+            submit: bare_submit(submit),
+            webhooks,
+            clock,
+            entropy,
+        }
+    }
+
+    /// Like [`Self::new`], with messages that keep all that is known of a sender.
+    #[doc(hidden)]
+    pub fn authenticated(
+        planner: Recipient<GetQuestions>,
+        submit: Recipient<SubmitAuthenticated>,
+        webhooks: Webhooks,
+        clock: Rc<dyn Clock>,
+        entropy: Entropy,
+    ) -> Self {
+        Self {
+            planner: sender_to(planner),
+            submit: sender_to(submit),
             webhooks,
             clock,
             entropy,
@@ -87,17 +144,14 @@ impl Admission {
         self
     }
 
-    fn begin_calls(&self, mut request: Request) -> Calls {
+    fn begin_calls(&self, request: AuthenticatedRequest) -> Calls {
         let webhooks = self.webhooks.for_flow(&request.queue_name());
-        let answers = request.options.webhook_answers.take().unwrap_or_else(|| {
-            let seed = self.entropy.clone().next_u64();
-            Arc::new(Answers::new(self.clock.wall_time(), seed))
-        });
+        let answers = Answers::new(self.clock.wall_time(), self.entropy.clone().next_u64());
         Calls {
             request: Arc::new(request),
             consistency: Consistency::AtLeast(0),
             deadline: Instant::now() + WEBHOOKS_TIMEOUT,
-            answers,
+            answers: Arc::new(answers),
             reservation: webhooks.memory.empty_reservation(Class::Webhooks),
             webhooks,
         }
@@ -111,7 +165,14 @@ impl Admission {
     /// Returns this service with another recipient for its writes.
     #[must_use]
     pub fn with_submit(self, submit: Recipient<Submit>) -> Self {
+        let submit = bare_submit(submit);
         Self { submit, ..self }
+    }
+
+    /// Submits a write, and calls no webhook.
+    #[doc(hidden)]
+    pub async fn submit(&self, request: AuthenticatedRequest) -> Result<Reply, Status> {
+        (self.submit)(SubmitAuthenticated(request)).await
     }
 
     /// Calls the webhooks for a write, and then submits the write. `acquire_permit` limits how many writes are
@@ -121,12 +182,23 @@ impl Admission {
         request: Request,
         acquire_permit: impl AsyncFn() -> Result<T, Status>,
     ) -> Result<Reply, Status> {
+        self.write_authenticated(request.into(), acquire_permit)
+            .await
+    }
+
+    /// Like [`Self::write`].
+    #[doc(hidden)]
+    pub async fn write_authenticated<T>(
+        &self,
+        request: AuthenticatedRequest,
+        acquire_permit: impl AsyncFn() -> Result<T, Status>,
+    ) -> Result<Reply, Status> {
         let mut calls = self.begin_calls(request);
         for _ in 0..SUBMIT_ATTEMPTS_MAX {
             self.call_webhooks(&mut calls, &acquire_permit).await?;
             let _permit = acquire_permit().await?;
-            let request = Request::clone(&calls.request);
-            match Submit::one(&self.submit, request).await {
+            let request = AuthenticatedRequest::clone(&calls.request);
+            match self.submit(request).await {
                 // The object has changed since the webhooks were called. Call them again, with the newest state.
                 Err(status) if status.is_awaiting_webhook() => {
                     calls.consistency = Consistency::Linearizable;
@@ -140,6 +212,15 @@ impl Admission {
 
     /// Asks the webhooks whether a client may connect to a pod, as `kubectl exec` does. Nothing is written.
     pub async fn check_connect(&self, request: Request) -> Result<(), Status> {
+        self.check_authenticated_connect(request.into()).await
+    }
+
+    /// Like [`Self::check_connect`].
+    #[doc(hidden)]
+    pub async fn check_authenticated_connect(
+        &self,
+        request: AuthenticatedRequest,
+    ) -> Result<(), Status> {
         let mut calls = self.begin_calls(request);
         self.call_webhooks(&mut calls, &async || Ok(())).await
     }
@@ -152,19 +233,22 @@ impl Admission {
         acquire_permit: &impl AsyncFn() -> Result<T, Status>,
     ) -> Result<(), Status> {
         loop {
-            Arc::make_mut(&mut calls.request).options.webhook_answers = Some(calls.answers.clone());
-            let planning_result = {
+            Arc::make_mut(&mut calls.request)
+                .request
+                .options
+                .webhook_answers = Some(calls.answers.clone());
+            let questions = {
                 let _permit = acquire_permit().await?;
-                self.planner
-                    .send(GetWebhookCalls(calls.request.clone(), calls.consistency))
-                    .await
+                (self.planner)(GetQuestions(calls.request.clone(), calls.consistency)).await?
             };
-            let questions = planning_result.map_err(|_| stopping())??;
             if questions.is_empty() {
                 return Ok(());
             }
             // Without the request's reference, the answers can be changed in place.
-            Arc::make_mut(&mut calls.request).options.webhook_answers = None;
+            Arc::make_mut(&mut calls.request)
+                .request
+                .options
+                .webhook_answers = None;
             let Ok(result) = timeout_at(calls.deadline, calls.ask_all(questions)).await else {
                 let seconds = WEBHOOKS_TIMEOUT.as_secs();
                 let reason = format!("the admission webhooks did not answer within {seconds} s");

@@ -9,10 +9,11 @@
 mod source;
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use futures::future::LocalBoxFuture;
+use futures::future::{Either, LocalBoxFuture};
 use kagero_cluster::cancellation::{Cancellable, finish_if_dropped};
 use kagero_cluster::periodic::every;
 use kagero_cluster::raft::cluster_view::ClusterView;
@@ -23,13 +24,14 @@ use kagero_env::lanes::LaneEnv;
 use kagero_env::memory::Memory;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::{
-    Applied, BecameLeader, ClusterStatus, Consistency, DescribeCluster, GetView, GetWebhookCalls,
-    LostLeadership, MeasureCluster, SnapshotStatus, Submit, SubmitInTerm, Subscription, Watch,
+    Applied, BecameLeader, ClusterStatus, Consistency, DescribeCluster, GetQuestions, GetView,
+    GetWebhookCalls, LostLeadership, MeasureCluster, SnapshotStatus, Submit, SubmitAuthenticated,
+    SubmitInTerm, Subscription, Watch,
 };
 use kagero_raft::Term;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::external_calls::Question;
-use kagero_resource::{PodSecurity, Reply, Request, Status};
+use kagero_resource::{AuthenticatedRequest, PodSecurity, Reply, Request, Status};
 use kagero_store::Revision;
 use tokio::sync::{Semaphore, watch};
 
@@ -179,10 +181,7 @@ impl StoreService {
     /// Warns the clients of writes while this disk takes none.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_disk(
-        mut self,
-        disk: Option<std::sync::Arc<kagero_cluster::disk_link::DiskLink>>,
-    ) -> Self {
+    pub fn with_disk(mut self, disk: Option<Arc<kagero_cluster::disk_link::DiskLink>>) -> Self {
         Rc::make_mut(&mut self.client.shared).disk = disk;
         self
     }
@@ -287,30 +286,52 @@ impl Handler<GetClusterView> for StoreService {
     }
 }
 
+impl StoreService {
+    fn submit<R: Into<AuthenticatedRequest> + 'static>(
+        &self,
+        requests: Vec<R>,
+    ) -> impl Future<Output = Vec<Result<Reply, Status>>> + use<R> {
+        let (client, source) = (self.client.clone(), self.source.as_ref());
+        if source.is_some_and(|(feed, _)| feed.is_for_leader) {
+            let term = client.leading_term();
+            Either::Left(finish_if_dropped(client.submit_in_term(term, requests)))
+        } else {
+            Either::Right(client.submit(requests.into_iter().map(Into::into).collect()))
+        }
+    }
+}
+
 impl Handler<Submit> for StoreService {
     type Result = Cancellable<Vec<Result<Reply, Status>>>;
 
     fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
-        let client = self.client.clone();
-        if self
-            .source
-            .as_ref()
-            .is_some_and(|(feed, _)| feed.is_for_leader)
-        {
-            Cancellable::new(finish_if_dropped(
-                client.submit_in_term(self.client.leading_term(), requests),
-            ))
-        } else {
-            Cancellable::new(client.submit(requests))
-        }
+        Cancellable::new(self.submit(requests))
+    }
+}
+
+impl Handler<SubmitAuthenticated> for StoreService {
+    type Result = Cancellable<Result<Reply, Status>>;
+
+    fn handle(&mut self, message: SubmitAuthenticated, _: &mut Self::Context) -> Self::Result {
+        let replies = self.submit(vec![message.0]);
+        Cancellable::new(async { replies.await.pop().ok_or_else(stopping)? })
+    }
+}
+
+impl Handler<GetQuestions> for StoreService {
+    type Result = Cancellable<Result<Vec<Question>, Status>>;
+
+    fn handle(&mut self, message: GetQuestions, _: &mut Self::Context) -> Self::Result {
+        Cancellable::new(self.client.clone().find_webhook_calls(message))
     }
 }
 
 impl Handler<GetWebhookCalls> for StoreService {
     type Result = Cancellable<Result<Vec<Question>, Status>>;
 
-    fn handle(&mut self, message: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
-        Cancellable::new(self.client.clone().find_webhook_calls(message))
+    fn handle(&mut self, message: GetWebhookCalls, ctx: &mut Self::Context) -> Self::Result {
+        let request = Arc::new(Arc::unwrap_or_clone(message.0).into());
+        self.handle(GetQuestions(request, message.1), ctx)
     }
 }
 

@@ -9,20 +9,17 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use actix_web::dev::ServiceRequest;
 use actix_web::http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN};
 use actix_web::{HttpMessage, HttpRequest, web};
 use kagero_env::network::Certificate;
-use kagero_resource::external_calls::Answers;
 use kagero_resource::rbac::{
     ANONYMOUS, AUTHENTICATED, Access, MASTERS, SERVICE_ACCOUNT_PREFIX, Target, UNAUTHENTICATED,
     User,
 };
 use kagero_resource::request::{INTERNAL_USER_PREFIX, flow_name};
-use kagero_resource::{Request, Status, limits};
-use rand::RngCore;
+use kagero_resource::{AuthenticatedRequest, Request, Status, limits};
 
 use super::token_cache::SignedToken;
 use crate::context::Context;
@@ -111,16 +108,12 @@ impl Identity {
     }
 
     /// Makes this user the sender of a write.
-    pub(crate) fn sign(&self, mut request: Request, context: &Context) -> Request {
+    pub(crate) fn sign(&self, mut request: Request) -> AuthenticatedRequest {
         let user = &*self.user;
         (request.user, request.groups) = (user.name.clone(), user.groups.clone());
         request.options.impersonator = self.impersonator.as_ref().map(|it| it.name.clone());
-        if !user.uid.is_empty() || !user.extra.is_empty() {
-            let seed = context.state.entropy.clone().next_u64();
-            let answers = Answers::new(context.wall_time(), seed).sent_by(user.clone());
-            request.options.webhook_answers = Some(Arc::new(answers));
-        }
-        request
+        let sender = (!user.uid.is_empty() || !user.extra.is_empty()).then(|| user.clone());
+        AuthenticatedRequest { request, sender }
     }
 
     /// Whether this is [`Self::anonymous`].

@@ -54,7 +54,7 @@ pub(crate) async fn evict(
     } else {
         announce_termination(&node, Some(&notice))
     };
-    let write_request = Identity::of(request)?.sign(announcement, context);
+    let write_request = Identity::of(request)?.sign(announcement);
     context
         .submit(write_request, None, &WriteNeeds::default())
         .await?;

@@ -7,7 +7,7 @@ use actix_web::http::header::{ACCEPT, HeaderMap, HeaderName, USER_AGENT};
 use actix_web::{HttpMessage, HttpRequest, web};
 use kagero_protocol::messages::Consistency;
 use kagero_resource::plan::may_need_webhooks;
-use kagero_resource::{self as resource, Options, Request, Status};
+use kagero_resource::{self as resource, AuthenticatedRequest, Options, Request, Status};
 use kagero_store::View;
 use serde_json::Value;
 
@@ -68,7 +68,11 @@ impl Call {
     }
 
     /// Builds the request that the actors plan.
-    pub(crate) fn build_request(&self, verb: resource::Verb, options: Options) -> Request {
+    pub(crate) fn build_request(
+        &self,
+        verb: resource::Verb,
+        options: Options,
+    ) -> AuthenticatedRequest {
         let path = &self.path;
         let request = Request {
             resource: path.kind.info().resource_name(),
@@ -80,7 +84,7 @@ impl Call {
             user: String::new(),
             groups: Vec::new(),
         };
-        self.identity.sign(request, &self.context)
+        self.identity.sign(request)
     }
 
     /// Asks the admission policies and webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of
@@ -94,7 +98,8 @@ impl Call {
             return Ok(());
         }
         drop(view); // it keeps replaced objects in memory
-        self.context.state.admission.check_connect(request).await
+        let admission = &self.context.state.admission;
+        admission.check_authenticated_connect(request).await
     }
 
     /// The `Accept` header.

@@ -3,9 +3,11 @@
 use kagero_store::{Operation, Revision, View};
 use serde_json::Value;
 
-use super::{OBJECT_BYTES_MAX, codec, plan_again};
+use super::{OBJECT_BYTES_MAX, RequestAndSender, codec, plan_for_sender};
 use crate::kinds::registry;
-use crate::request::{MANIFESTS_USER, Plan, PlanInputs, Request, Status, Verb, names};
+use crate::request::{
+    AuthenticatedRequest, MANIFESTS_USER, Plan, PlanInputs, Request, Status, Verb, names,
+};
 
 /// Plans writes one by one. None of them sees the changes of another.
 pub struct Batch<'a> {
@@ -16,7 +18,7 @@ pub struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// The arguments are those of [`plan_again`].
+    /// The arguments are those of [`plan_again`](super::plan_again).
     pub fn new(view: &'a View, first_revision: Revision) -> Self {
         Self {
             view,
@@ -25,16 +27,34 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Like [`plan_again`]. All calls must have the same time and settings in `inputs`.
+    /// Like [`plan_again`](super::plan_again). All calls must have the same time and settings in `inputs`.
     pub fn plan(
         &mut self,
         request: &'a Request,
         inputs: &mut PlanInputs<'_>,
     ) -> Result<Plan, Status> {
+        self.plan_for_sender((request, None), inputs)
+    }
+
+    /// Like [`Self::plan`].
+    #[doc(hidden)]
+    pub fn plan_authenticated(
+        &mut self,
+        request: &'a AuthenticatedRequest,
+        inputs: &mut PlanInputs<'_>,
+    ) -> Result<Plan, Status> {
+        self.plan_for_sender((request, request.sender.as_ref()), inputs)
+    }
+
+    fn plan_for_sender(
+        &mut self,
+        write @ (request, _): RequestAndSender<'a>,
+        inputs: &mut PlanInputs<'_>,
+    ) -> Result<Plan, Status> {
         if let Some(plan) = self.copy_model(request, inputs) {
             return Ok(plan);
         }
-        let plan = plan_again(self.view, request, inputs, self.first_revision)?;
+        let plan = plan_for_sender(self.view, write, inputs, self.first_revision)?;
         if controllers_pod(request).is_some() {
             self.model = Some((request, plan.clone()));
         }

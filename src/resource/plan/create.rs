@@ -232,7 +232,7 @@ fn run_mutating_webhooks(
     is_named: bool,
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Value, Status> {
-    if !webhooks::may_mutate(ctx, &object) {
+    if !webhooks::may_mutate(ctx, &object, &Value::Null) {
         return Ok(object);
     }
     let mut assigned = json!({});

@@ -142,11 +142,10 @@ pub(super) fn mutate(
     before: &Value,
     normalize: &mut dyn FnMut(Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
-    let change = Change::of(&object, before);
-    if !ctx.has_matching_rule(HookKind::Mutating, change) {
+    if !may_mutate(ctx, &object, before) {
         return Ok(object);
     }
-    let Some(revision) = ctx.stored_revision(change) else {
+    let Some(revision) = ctx.stored_revision(Change::of(&object, before)) else {
         return run_mutations(ctx, object, before, normalize);
     };
     let [object, before] = [object, before.clone()].map(|it| with_revision(it, revision));
@@ -157,9 +156,9 @@ pub(super) fn mutate(
     Ok(object)
 }
 
-/// Whether a mutating webhook or policy has a rule for this new object.
-pub(super) fn may_mutate(ctx: &Context<'_>, object: &Value) -> bool {
-    ctx.has_matching_rule(HookKind::Mutating, Change::of(object, &Value::Null))
+/// Whether a mutating webhook or policy has a rule for this change. `before` is null for a new object.
+pub(super) fn may_mutate(ctx: &Context<'_>, object: &Value, before: &Value) -> bool {
+    ctx.has_matching_rule(HookKind::Mutating, Change::of(object, before))
 }
 
 /// The planner keeps an object apart from its revision, but admission sees both as a client does. Null stays null.
@@ -543,9 +542,7 @@ impl Context<'_> {
     /// The user who sent the request.
     pub(super) fn sender(&self) -> User {
         let request = self.request;
-        let answers = request.options.webhook_answers.as_ref();
-        let authenticated = answers.and_then(|answers| answers.sender.clone());
-        authenticated.unwrap_or_else(|| User {
+        self.sender.cloned().unwrap_or_else(|| User {
             name: request.user.clone(),
             groups: request.groups.clone(),
             ..User::default()

@@ -1,9 +1,8 @@
 //! Finds out which webhooks must be called for a write. To do so, it plans the write (computes its changes to the
 //! store), but commits nothing.
 
-use kagero_protocol::messages::{Consistency, GetWebhookCalls};
+use kagero_protocol::messages::{Consistency, GetQuestions};
 use kagero_resource::external_calls::Question;
-use kagero_resource::plan::questions;
 use kagero_resource::{PlanInputs, Status};
 use kagero_store::View;
 
@@ -13,7 +12,7 @@ impl LeaderClient {
     /// Returns the webhook calls (questions) that the write still needs.
     pub(crate) async fn find_webhook_calls(
         self,
-        GetWebhookCalls(request, consistency): GetWebhookCalls,
+        GetQuestions(request, consistency): GetQuestions,
     ) -> Result<Vec<Question>, Status> {
         match consistency {
             Consistency::Linearizable => self.clone().read_linearizable().await?,
@@ -28,7 +27,7 @@ impl LeaderClient {
                 entropy: &mut entropy,
                 pod_security,
             };
-            questions(view, &planned, &mut inputs)
+            planned.questions(view, &mut inputs)
         };
         self.compute(&request, job).await?
     }

@@ -24,7 +24,7 @@ use kagero_env::weak_map::WeakMap;
 use kagero_resource::cache::Cached;
 use kagero_resource::plan::charged_namespace;
 use kagero_resource::plan::kind_limits::limited_prefix;
-use kagero_resource::{Request, ResourceName, Verb};
+use kagero_resource::{AuthenticatedRequest, Request, ResourceName, Verb};
 use kagero_store::{Outcome, Revision};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout_at};
@@ -97,7 +97,10 @@ impl Lock {
 impl LeaderClient {
     /// The key prefix whose lock a write needs from its start. Checking the first request is enough: only
     /// Kagero's own components send several, and they need no lock.
-    pub(super) async fn prefix_to_lock(&self, requests: &Arc<[Request]>) -> Option<String> {
+    pub(super) async fn prefix_to_lock(
+        &self,
+        requests: &Arc<[AuthenticatedRequest]>,
+    ) -> Option<String> {
         let request = requests.first()?;
         if let Some(prefix) = limited_prefix(request) {
             return Some(prefix);
@@ -134,7 +137,7 @@ impl LeaderClient {
 }
 
 /// The name of the lock that a write needs after it has lost. Kagero's own components never wait for clients here.
-pub(super) fn object_to_lock(requests: &[Request]) -> Option<String> {
+pub(super) fn object_to_lock(requests: &[AuthenticatedRequest]) -> Option<String> {
     let request = requests.first().filter(|request| !request.is_internal())?;
     let ResourceName { group, plural, .. } = &request.resource;
     let namespace = request.namespace.as_deref().unwrap_or_default();

@@ -19,7 +19,7 @@ use kagero_protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_
 use kagero_raft::{Rejected, Term};
 use kagero_resource::plan::{Batch, charged_namespace};
 use kagero_resource::request::PatchType;
-use kagero_resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
+use kagero_resource::{AuthenticatedRequest, Plan, PlanInputs, PlannedReply, Reply, Status, Verb};
 use kagero_store::{Outcome, Revision, View};
 use tokio::time::{Instant, timeout_at};
 
@@ -80,11 +80,13 @@ impl PlannedRequests {
 
 impl LeaderClient {
     /// Plans the requests here, and commits them through the leader. The replies are in the order of the requests.
-    pub(crate) async fn submit(mut self, requests: Vec<Request>) -> Vec<Result<Reply, Status>> {
+    pub(crate) async fn submit(
+        mut self,
+        requests: Arc<[AuthenticatedRequest]>,
+    ) -> Vec<Result<Reply, Status>> {
         if requests.is_empty() {
             return Vec::new();
         }
-        let requests: Arc<[Request]> = requests.into();
         let mut lock = None;
         if let Some(prefix) = self.prefix_to_lock(&requests).await {
             let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
@@ -112,7 +114,7 @@ impl LeaderClient {
     pub(crate) async fn submit_in_term(
         mut self,
         term: Option<Term>,
-        requests: Vec<Request>,
+        requests: Vec<impl Into<AuthenticatedRequest>>,
     ) -> Vec<Result<Reply, Status>> {
         let Some(term) = term else {
             return vec![Err(not_leader()); requests.len()];
@@ -120,7 +122,11 @@ impl LeaderClient {
         let mut replies = Vec::with_capacity(requests.len());
         let mut requests = requests.into_iter();
         while !requests.as_slice().is_empty() {
-            let chunk = requests.by_ref().take(CHUNK_WRITES_MAX).collect();
+            let chunk = requests
+                .by_ref()
+                .take(CHUNK_WRITES_MAX)
+                .map(Into::into)
+                .collect();
             replies.extend(self.write(chunk, Committer::ThisNode(term), None).await);
         }
         replies
@@ -129,7 +135,7 @@ impl LeaderClient {
     /// Plans the requests, and commits them. With a `lock`, they are planned on a state that has the lock's last write.
     async fn write(
         &mut self,
-        requests: Arc<[Request]>,
+        requests: Arc<[AuthenticatedRequest]>,
         committer: Committer,
         mut lock: Option<Lock>,
     ) -> Vec<Result<Reply, Status>> {
@@ -150,7 +156,7 @@ impl LeaderClient {
     /// error applies to the requests that have no reply yet.
     async fn write_in_rounds(
         &mut self,
-        requests: &Arc<[Request]>,
+        requests: &Arc<[AuthenticatedRequest]>,
         committer: Committer,
         lock: &mut Option<Lock>,
         deadline: Instant,
@@ -232,7 +238,7 @@ impl LeaderClient {
     /// Waits until a write that has lost may be planned again. Returns false if the deadline came first.
     async fn wait_to_repeat(
         &self,
-        requests: &[Request],
+        requests: &[AuthenticatedRequest],
         lock: &mut Option<Lock>,
         deadline: Instant,
     ) -> bool {
@@ -291,7 +297,7 @@ impl LeaderClient {
         &self,
         (committer, deadline): (Committer, Instant),
         view: View,
-        requests: &Arc<[Request]>,
+        requests: &Arc<[AuthenticatedRequest]>,
         start: Option<Revision>,
         replies: &Replies,
     ) -> Result<PlannedRequests, Status> {
@@ -324,7 +330,7 @@ impl LeaderClient {
                 if namespace.is_some_and(|name| charged.contains(name)) {
                     continue;
                 }
-                let plan = catch_panic(|| batch.plan(request, &mut inputs));
+                let plan = catch_panic(|| batch.plan_authenticated(request, &mut inputs));
                 match plan.unwrap_or_else(|error| Err(error.into())) {
                     Ok(plan) if !plan.transactions.is_empty() => {
                         charged.extend(namespace);
@@ -350,7 +356,7 @@ impl LeaderClient {
     /// if it is cancelled. It keeps its place there, its lock and its reserved memory until the outcome is known.
     async fn commit_plans(
         &self,
-        requests: &[Request],
+        requests: &[AuthenticatedRequest],
         plans: Vec<(usize, Plan)>,
         (committer, planned_at): (Committer, Revision),
         (lock, reservation): (&mut Option<Lock>, &Rc<Reservation>),
@@ -415,7 +421,7 @@ impl LeaderClient {
     }
 }
 
-fn deletes_collection(request: &Request) -> bool {
+fn deletes_collection(request: &AuthenticatedRequest) -> bool {
     matches!(request.verb, Verb::DeleteCollection { .. })
 }
 
@@ -426,7 +432,7 @@ fn node_busy_error() -> Status {
 /// Fills in the replies of requests that are invalid regardless of the state (400, 405, 415), and of requests that made
 /// the planner panic (500). A server-side apply may get 400 from an outdated CustomResourceDefinition.
 fn fill_replies_of_invalid_requests(
-    requests: &[Request],
+    requests: &[AuthenticatedRequest],
     answers: &[(usize, Result<PlannedReply, Status>)],
     replies: &mut Replies,
 ) {
