@@ -413,7 +413,7 @@ async fn discovery_lists_the_resources_of_extension_servers() {
     let message = refused["message"].as_str().unwrap();
     assert!(
         message.starts_with("v1.frogs.example.com: ")
-            && message.contains("services \"frogs\" not found"),
+            && message.contains("service \"frogs\" not found"),
         "{message}"
     );
 }

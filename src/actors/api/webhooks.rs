@@ -22,6 +22,7 @@ use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::{Consistency, GetView};
 use kagero_protocol::streams::OpenStream;
 use kagero_resource::external_calls::{Address, Answer, Question, Server};
+use kagero_resource::kinds::registry;
 use kagero_resource::schema::document;
 use kagero_resource::urls;
 use kagero_trust::{ChainAndKey, certificate_pem, key_pem};
@@ -252,6 +253,11 @@ impl Webhooks {
         self.call_count.set(call_number.wrapping_add(1));
         let view = GetView(Consistency::AtLeast(0)).to(&self.store_reader);
         let view = view.await.map_err(io::Error::other)?;
+        let services = registry::find("", "v1", "services").expect("services are served");
+        if view.get(&services.key(Some(namespace), name)).is_none() {
+            // Programs look for these words of Kubernetes, which are not those of its 404.
+            return Err(io::Error::other(format!("service {name:?} not found")));
+        }
         let [namespace, name, port] = [namespace, name, port].map(str::to_owned);
         let find_endpoint = move || service_endpoint(&view, &namespace, &name, &port, call_number);
         // The search may decode a large Service, a large pod, and all EndpointSlices of the namespace.

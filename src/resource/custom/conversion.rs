@@ -172,7 +172,7 @@ impl Resource {
     ) -> Result<Vec<T>, String> {
         let kind = &self.definition.kind;
         let failure = |why: &str| {
-            let from = objects.first().map(|object| object["apiVersion"].clone());
+            let from = objects.first().and_then(|it| it["apiVersion"].as_str());
             let from_version = from.unwrap_or_default();
             format!("conversion webhook for {from_version}, Kind={kind} failed: {why}")
         };

@@ -140,6 +140,24 @@ async fn an_object_created_as_v1_can_be_read_and_patched_as_v2() {
         get(&api, &format!("{GROUP_URI}/v1/servers/a")).await.code,
         200
     );
+
+    // Programs such as kapp look for Kubernetes' words.
+    let config = json!({"service": {"namespace": "default", "name": "absent"}});
+    let use_absent_service = json!([{"op": "replace", "path": pointer, "value": config}]);
+    patch(
+        &api,
+        &uri,
+        "application/json-patch+json",
+        &use_absent_service,
+    )
+    .await;
+    let failure = get(&api, &format!("{GROUP_URI}/v2/servers/a")).await.json();
+    let message = failure["message"].as_str().unwrap();
+    assert!(
+        message.contains("conversion webhook for stable.example.com/v1, Kind=")
+            && message.ends_with(": service \"absent\" not found"),
+        "{message}"
+    );
 }
 
 /// A list returns all objects in the requested version, even if they are stored in different versions.
