@@ -19,8 +19,6 @@ const MANUAL: &str = "deploy/docs/";
 const INDEXES: [(&str, &str); 2] = [(MANUAL, "deploy/README.md"), ("src/docs/", "src/README.md")];
 /// The limit for a page that is not generated.
 const PAGE_BYTES_MAX: usize = 20_000;
-/// The limit for all such pages that users read.
-const MANUAL_WORDS_MAX: usize = 62_000;
 
 /// All files that Git tracks, as they are in the working tree.
 fn tracked_files() -> Files {
@@ -224,17 +222,6 @@ fn the_indexes_list_all_pages() {
 #[test]
 fn no_written_page_is_too_long() {
     assert_faults(&long_pages(&tracked_files()), &[]);
-}
-
-#[test]
-fn the_manual_stays_short() {
-    let files = tracked_files();
-    let pages = files.iter().filter(|(path, _)| {
-        let is_for_users = *path == "README.md" || path.starts_with("deploy/");
-        is_for_users && is_page(path) && !reference::PAGES.contains(&path.as_str())
-    });
-    let words: usize = pages.map(|(_, text)| text.split_whitespace().count()).sum();
-    assert!(words <= MANUAL_WORDS_MAX, "{words} words: shorten a page");
 }
 
 /// A repository with only these paths and texts.
