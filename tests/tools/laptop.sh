@@ -2,6 +2,8 @@
 # A user's laptop without root, and Pebble as the authority for certificates. Source it in a network namespace of the test's own,
 # beside machines.sh or systemd-machines.sh. The user's folder is $home, and $COMPOSE_FOLDER comes from `compose-program`.
 : "${home:?}"
+# shellcheck source=tests/tools/pebble.sh
+source "$(dirname "${BASH_SOURCE[0]}")/pebble.sh"
 
 # The laptop is 198.51.100.2, and this side is its router.
 connect_laptop() {
@@ -27,17 +29,3 @@ make_laptop() {
 readonly LAPTOP=(ip netns exec laptop setpriv --reuid nobody --regid nogroup --clear-groups
   env -i -C "$home/site" "HOME=$home" "PATH=$home/bin:/usr/bin:/bin")
 laptop() { "${LAPTOP[@]}" timeout 600 "$@" </dev/null; }
-
-# start_pebble NAME_SERVER ADDRESS [NAME…]: also starts that name server, which answers each name with the address.
-# In the current folder, Pebble's own certificate is pebble.crt, also valid for the names. Its authority's is issuer.crt.
-start_pebble() {
-  local name names=IP:10.0.0.254
-  for name in "${@:3}"; do names+=",DNS:$name"; done
-  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=pebble -addext "subjectAltName=$names" \
-    -addext basicConstraints=critical,CA:FALSE -keyout pebble.key -out pebble.crt 2>/dev/null
-  echo '{"pebble": {"listenAddress": "10.0.0.254:14000", "managementListenAddress": "10.0.0.254:15000",
-    "certificate": "pebble.crt", "privateKey": "pebble.key", "httpPort": 80, "tlsPort": 443}}' >pebble.json
-  pebble-challtestsrv -defaultIPv4 "$2" -defaultIPv6 '' -dns01 "$1" -http01 '' -https01 '' -tlsalpn01 '' >/dev/null 2>&1 &
-  PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver "$1" >pebble.log 2>&1 &
-  within 30 curl --noproxy '*' --silent --show-error --fail --cacert pebble.crt --output issuer.crt https://10.0.0.254:15000/roots/0
-}

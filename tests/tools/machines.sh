@@ -175,6 +175,7 @@ first_process() {
   mount -t proc proc /run/proc
   mount --bind "$machine/disk" /var/lib/kagero
   mount --bind "$machine/var-log" /var/log
+  [[ ! -d "$machine/kubelet" ]] || mount --bind "$machine/kubelet" /var/lib/kubelet
   mount --bind "$machine/boot" /proc/sys/kernel/random/boot_id
   if [[ -d "$machine/etc" ]]; then
     mount -t overlay -o "lowerdir=/etc,upperdir=$machine/etc,workdir=$machine/etc-work,index=off" etc /etc

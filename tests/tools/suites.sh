@@ -9,6 +9,8 @@ readonly SUITES=tests/suites.txt TRACKED_RECORD=tests/record.txt
 readonly record="${SUITE_RECORD:-$TRACKED_RECORD}"
 # For a suite that has never run to its end.
 readonly ASSUMED_SECONDS=600
+# The suites whose programs have no packages, and the variable that names their folder.
+declare -rA GIVEN=([drivers]=DRIVERS [operators]=OPERATORS [clients]=OPERATORS)
 
 refuse() {
   echo "$*" >&2
@@ -19,12 +21,15 @@ suites_of() { awk -v tiers="$1" '/^[a-z]/ && $2 ~ tiers { print $1 }' "$SUITES";
 
 # The suites among which --changed and --due choose.
 candidates() {
-  if [[ -n "${DRIVERS:-}" ]]; then
-    suites_of .
-  else
-    echo "left out   drivers: DRIVERS is not set; see tests/judges/drivers/README.md" >&2
-    suites_of . | grep -vx drivers
-  fi
+  local suite variable
+  for suite in $(suites_of .); do
+    variable="${GIVEN[$suite]:-}"
+    if [[ -z "$variable" || -n "${!variable:-}" ]]; then
+      echo "$suite"
+    else
+      echo "left out   $suite: $variable is not set; see tests/README.md" >&2
+    fi
+  done
 }
 
 # changes SUITE COMMIT: prints the files that the suite guards, and that are not as in that commit. Fails if git lacks the commit.

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # The machines, and images of the layers that `layer` makes. Before a case sources this, it sets `layers` to those that it needs,
 # and `published` to the entry of .config/pinned-tools with its chart or manifest. That checkout is then in $checkout.
+# A case whose programs have no package sets `given` instead, to the files that it needs of the folder $OPERATORS.
 here="$(realpath "$(dirname "${BASH_SOURCE[0]}")")"
 set -euo pipefail
 PROGRAMS_CACHE="$(realpath -m "${PROGRAMS_CACHE:-$here/../../../target/programs}")"
@@ -21,6 +22,13 @@ if [[ -z "${CLOSED_HOST:-}" ]]; then
       exit 2
     fi
   fi
+  for file in ${given:-}; do
+    if [[ -z "${OPERATORS:-}" || ! -e "$OPERATORS/$file" ]]; then
+      echo "\$OPERATORS/$file is missing. Set OPERATORS to a folder like that in tests/manual/operators/README.md" >&2
+      exit 2
+    fi
+  done
+  [[ -z "${given:-}" ]] || OPERATORS="$(realpath "$OPERATORS")"
   for layer in ${layers:?}; do "$here/layer" "$layer" >/dev/null; done
 fi
 
@@ -61,9 +69,27 @@ import_images() {
   step "the images are imported"
 }
 
+helm() { HOME="$files" "$PROGRAMS_CACHE/helm/root/usr/local/bin/helm" "$@"; }
+
+# named FILE NAME: the image that a manifest asks for, with the last part of its name given.
+named() { grep --only-matching --max-count 1 --extended-regexp "[a-z0-9./-]+/$2:[A-Za-z0-9.-]+" "$1" || fail "$1 names no image $2" >&2; }
+
+# printed GUIDE TEXT: the one block of code in that guide which has this text.
+printed() {
+  awk -v text="$2" '/^```/ { if (inside && index(block, text)) { printf "%s", block; found++ } inside = !inside; block = ""; next }
+    { block = block $0 "\n" } END { exit found != 1 }' "$here/../../../deploy/docs/guides/$1" || fail "not one block of $1 has [$2]" >&2
+}
+
+# follow GUIDE TEXT: runs that block as it is printed, in $files.
+follow() {
+  printed "$@" >"$files/block"
+  HOME="$files" timeout "$((3 * WAIT_SECONDS))" env -C "$files" bash -euo pipefail block || fail "the guide's block with [$2]"
+  step "ok: the guide's block with [$2]"
+}
+
 # install_chart NAME FOLDER [ARGUMENT…]: into the namespace `default`.
 install_chart() {
-  HOME="$files" "$PROGRAMS_CACHE/helm/root/usr/local/bin/helm" install "$@" --wait --timeout "${WAIT_SECONDS}s" >/dev/null ||
+  helm install "$@" --wait --timeout "${WAIT_SECONDS}s" >/dev/null ||
     fail "helm install $1"
   step "ok: the chart is installed, and its pods are ready"
 }
@@ -72,5 +98,7 @@ install_chart() {
 pods() { query "/api/v1/namespaces/default/pods?labelSelector=$1" "${@:2}"; }
 
 has_no_restarts() {
-  same "containers that were restarted" "" "$(pods "" '[.items[].status.containerStatuses[]? | select(.restartCount > 0).name] | join(" ")')"
+  same "containers that were restarted" "" "$(query /api/v1/pods '[.items[].status.containerStatuses[]? | select(.restartCount > 0).name] | join(" ")')"
 }
+
+has_no_problems() { await "kagero status --check" ask status --check; }

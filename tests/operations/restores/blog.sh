@@ -9,20 +9,8 @@ if [[ -z "${CLOSED_HOST:-}" ]]; then
 fi
 # shellcheck source=tests/operations/restores/stores.sh
 source "$checkout/tests/operations/restores/stores.sh"
-
-start_pebble() {
-  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=pebble -addext subjectAltName=IP:10.0.0.254 \
-    -addext basicConstraints=critical,CA:FALSE -keyout "$files/pebble.key" -out "$files/pebble.crt" 2>/dev/null
-  cat >"$files/pebble.json" <<END
-{"pebble": {"listenAddress": "10.0.0.254:14000", "managementListenAddress": "10.0.0.254:15000",
-  "certificate": "$files/pebble.crt", "privateKey": "$files/pebble.key", "httpPort": 80, "tlsPort": 443}}
-END
-  pebble-challtestsrv -defaultIPv4 10.0.0.1 -defaultIPv6 '' -dns01 127.0.0.1:8053 -http01 '' -https01 '' -tlsalpn01 '' >/dev/null 2>&1 &
-  PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config "$files/pebble.json" -dnsserver 127.0.0.1:8053 >"$files/pebble.log" 2>&1 &
-  await "Pebble answers" curl --silent --show-error --fail --cacert "$files/pebble.crt" --output "$files/issuer.crt" https://10.0.0.254:15000/roots/0
-  export SSL_CERT_FILE="$files/pebble.crt"
-  settings+=$'\nacme-email: me@example.com\nacme-server: https://10.0.0.254:14000/dir'
-}
+# shellcheck source=tests/tools/pebble.sh
+source "$tools/pebble.sh"
 
 # blog PATH [CURL_ARGUMENT…]
 blog() {
@@ -60,7 +48,7 @@ do_chores() {
 lose_the_vps() {
   local image issued began
   "$checkout/tests/manual/compose/images/make" "$files/public" >/dev/null
-  start_pebble
+  order_from_pebble 127.0.0.1:8053
   new_vps 1
   k create secret generic mariadb --from-literal "password=$tag"
   apply <"$checkout/tests/operations/restores/blog.yaml"
