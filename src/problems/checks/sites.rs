@@ -478,11 +478,22 @@ fn failure_of<'a>(traffic: &[&'a SiteTraffic]) -> Option<(&'a Failure, String)> 
         total(traffic, |it| it.requests),
         total(traffic, |it| it.errors),
     );
+    // Good answers at other machines do not show that this one reaches the pods.
+    let cut_off = traffic.iter().find_map(|site| {
+        let failure = site.last_failure.as_ref()?;
+        let is_cut_off = failure.origin == Origin::Unreachable
+            && site.failures_in_a_row >= ERRORS_MIN
+            && failure.age_ms < ERROR_AGE_MS_MAX;
+        is_cut_off.then_some((failure, site.failures_in_a_row))
+    });
     if in_a_row >= FAILURES_IN_A_ROW_MIN {
         Some((
             last,
             format!("the last {} failed", count(in_a_row as usize, "request")),
         ))
+    } else if let Some((failure, in_a_row)) = cut_off {
+        let text = format!("the last {in_a_row} requests at one machine failed");
+        Some((failure, text))
     } else {
         let is_frequent =
             errors >= ERRORS_MIN && errors > requests / 2 && last.age_ms < ERROR_AGE_MS_MAX;

@@ -156,7 +156,7 @@ fn what_the_proxy_and_its_visitors_see() {
         let site = SiteTraffic {
             ingress: "default/front".into(),
             host: "shop.test".into(),
-            requests: 4,
+            requests: if failures == 0 { 1_000 } else { 4 },
             errors: failures,
             latency_micros: 8_000,
             failures_in_a_row: failures,
@@ -204,6 +204,10 @@ fn what_the_proxy_and_its_visitors_see() {
     visit(&mut lab, "n1", 4, None);
     visit(&mut lab, "n2", 0, Some(100));
     assert!(lab.judge().open.is_empty());
+
+    // A policy or a firewall can cut one machine off from the pods.
+    visit(&mut lab, "n1", 10, None);
+    assert_has(&lab.expect(0, &["SiteFailing"]).cause, "at one machine");
 }
 
 /// Gives the site a certificate for `host`, which is valid from and to these days of 2026.
