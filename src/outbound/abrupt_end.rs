@@ -25,7 +25,8 @@ pub struct WholeRecords<S> {
 }
 
 impl<S> WholeRecords<S> {
-    pub(crate) fn new(stream: S) -> Self {
+    /// No byte of `stream` must have been read yet.
+    pub fn new(stream: S) -> Self {
         Self {
             stream,
             header: Vec::with_capacity(HEADER_BYTES),

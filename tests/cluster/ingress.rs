@@ -200,18 +200,36 @@ fn a_certificate_is_ordered_again_for_a_new_host_or_server() {
     assert!(secret.contains(&cluster.pebble.directory_url), "{secret}");
 }
 
+/// Repeats a call of kubectl until it prints this text.
+fn await_output(machines: &Machines, arguments: &[&str], text: &str) {
+    until(text, CERTIFICATE_TIMEOUT, || {
+        let output = machines.kubectl("n2", arguments);
+        let output = String::from_utf8_lossy(&output.stdout).into_owned();
+        output.contains(text).then_some(()).ok_or(output)
+    });
+}
+
+#[test]
+fn a_certificate_that_cannot_be_counted_is_no_failure() {
+    let cluster = Cluster::start();
+    cluster.create_ingress("web", HOST);
+    let machines = &cluster.machines;
+    await_output(machines, &["get", "events"], "CertificateIssued");
+    let account =
+        "--namespace=kube-system patch secret kagero-acme-account -p {\"immutable\":true}";
+    machines.kubectl_ok("n2", &account.split(' ').collect::<Vec<_>>());
+    machines.kubectl_ok("n2", &["delete", "secret", "web", "--wait=false"]);
+    await_output(machines, &["get", "events"], "CertificateUncounted");
+    machines.kubectl_ok("n2", &["get", "secret", "web"]);
+    let events = machines.kubectl_ok("n2", &["get", "events"]);
+    assert!(!events.contains("CertificateFailed"), "{events}");
+}
+
 #[test]
 fn a_new_leader_keeps_the_brake_on_repeated_orders() {
     let mut cluster = Cluster::start();
     cluster.create_ingress("web", HOST);
     let machines = &mut cluster.machines;
-    let await_output = |machines: &Machines, arguments: &[&str], text: &str| {
-        until(text, CERTIFICATE_TIMEOUT, || {
-            let output = machines.kubectl("n2", arguments);
-            let output = String::from_utf8_lossy(&output.stdout).into_owned();
-            output.contains(text).then_some(()).ok_or(output)
-        });
-    };
     let delete = ["delete", "secret", "web", "--wait=false"];
     for _ in 0..2 {
         await_output(machines, &delete, "deleted");

@@ -17,7 +17,7 @@ use kagero_env::memory::{Class, Memory, Reservation};
 use kagero_env::network::{BoxStream, Network};
 use kagero_env::tls::TlsClient;
 use kagero_env::worker_threads::WorkerThreads;
-use kagero_outbound::{AbruptEndAllowed, http1_handshake};
+use kagero_outbound::{AbruptEndAllowed, WholeRecords, http1_handshake};
 use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::{Consistency, GetView};
 use kagero_protocol::streams::OpenStream;
@@ -32,7 +32,7 @@ use tokio::sync::{Mutex, SemaphorePermit};
 use tokio::time::timeout;
 use url::{Position, Url};
 
-use super::ports::{Backend, into_stream, service_endpoint};
+use super::ports::{Backend, port_stream, service_endpoint};
 
 /// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
 /// object.
@@ -268,7 +268,7 @@ impl Webhooks {
             Backend::Pod(open) => {
                 let opened = self.pod_connector.send(open).await;
                 let opened = opened.unwrap_or_else(|_| Err(stopping()));
-                Ok(Box::new(into_stream(opened.map_err(io::Error::other)?)))
+                Ok(Box::new(port_stream(opened.map_err(io::Error::other)?)))
             }
         }
     }
@@ -308,6 +308,7 @@ impl Webhooks {
             .as_ref()
             .map(|(chain, key)| (chain.as_bytes(), key.as_bytes()));
         let tls_client = TlsClient::new(self.network.clone(), authorities, client_identity, host)?;
+        let stream = Box::new(WholeRecords::new(stream));
         tls_client.handshake(stream).await
     }
 

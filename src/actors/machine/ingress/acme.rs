@@ -221,13 +221,25 @@ impl AcmeClient {
             Err(error) => Err(error),
         };
         match stored {
-            Ok(()) => {
+            Ok(counted) => {
                 self.brake.note_success(&due.hosts);
                 let message = format!(
                     "Got a certificate for {hosts}; it is in Secret {}",
                     due.secret
                 );
                 self.write_event(&due.ingress, Level::Normal, "CertificateIssued", &message);
+                if let Err(status) = counted {
+                    let message = format!(
+                        "Repeated orders for {hosts} have no brake, because the Secret \
+                         {NAMESPACE}/{ACCOUNT_SECRET} cannot count them: {status}. Let it be changed"
+                    );
+                    self.write_event(
+                        &due.ingress,
+                        Level::Warning,
+                        "CertificateUncounted",
+                        &message,
+                    );
+                }
             }
             Err(error) => {
                 let error = shorten_message(error.to_string());
@@ -261,7 +273,7 @@ impl AcmeClient {
     }
 }
 
-/// Writes a certificate to its Secret, and counts it.
+/// Writes a certificate to its Secret, and counts it. The inner result is that of the count.
 async fn store_certificate(
     due: &DueCertificate,
     issued: &IssuedCertificate,
@@ -269,7 +281,7 @@ async fn store_certificate(
     view: &View,
     submit: &Recipient<Submit>,
     now: Timestamp,
-) -> Result<(), OrderError> {
+) -> Result<Result<(), Status>, OrderError> {
     let certificate = CertificateDer::from_pem_slice(issued.chain.as_bytes()).ok();
     let validity = certificate
         .as_ref()
@@ -303,7 +315,7 @@ async fn store_certificate(
     if !due::covers(issued.chain.as_bytes(), &due.hosts) {
         return Err(OrderError::LacksHost);
     }
-    counted.map_err(OrderError::Store)
+    Ok(counted)
 }
 
 fn patch(plural: &str, key: &ObjectKey, patch: Value) -> Request {
