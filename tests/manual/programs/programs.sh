@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The machines, and images of the layers that `layer` makes. Before a case sources this, it sets `layers` to those that it needs,
-# and `published` to the entry of .config/pinned-tools with its chart or manifest. That checkout is then in $checkout.
+# and `published` to the entry of .config/pinned-tools with its chart or manifest. Its first checkout is then in $checkout.
 # A case whose programs have no package sets `given` instead, to the files that it needs of the folder $OPERATORS.
 here="$(realpath "$(dirname "${BASH_SOURCE[0]}")")"
 set -euo pipefail
@@ -8,20 +8,20 @@ PROGRAMS_CACHE="$(realpath -m "${PROGRAMS_CACHE:-$here/../../../target/programs}
 PROGRAMS_SOURCES="$(realpath -m "${PROGRAMS_SOURCES:-$PROGRAMS_CACHE/sources}")"
 export PROGRAMS_CACHE PROGRAMS_SOURCES WAIT_SECONDS="${WAIT_SECONDS:-300}"
 pinned="${published:+$("$here/../../tools/pinned" --list "$published")}"
-repository="${pinned%==*}" release="${pinned#*==}"
-checkout="$PROGRAMS_SOURCES/${repository#*/}"
+checkout_of() { echo "$PROGRAMS_SOURCES/$(basename "${1%%==*}")"; }
+# shellcheck disable=SC2034 # for the case
+checkout="$(checkout_of "$pinned")"
 
 # The closed host can download nothing.
 if [[ -z "${CLOSED_HOST:-}" ]]; then
-  if [[ -n "$repository" ]]; then
-    mkdir -p "$PROGRAMS_SOURCES"
-    [[ -d "$checkout" ]] ||
-      git -C "$PROGRAMS_SOURCES" -c advice.detachedHead=false clone --quiet --depth 1 --branch "$release" "https://github.com/${pinned%==*}"
-    if ! git -C "$checkout" diff --quiet "$release" --; then
-      echo "$checkout must be an unchanged checkout of $repository at $release" >&2
+  for source in $pinned; do
+    repository="${source%==*}" release="${source#*==}" folder="$(checkout_of "$source")"
+    [[ -d "$folder" ]] || git -c advice.detachedHead=false clone --quiet --depth 1 --branch "$release" "https://github.com/$repository" "$folder"
+    if ! git -C "$folder" diff --quiet "$release" --; then
+      echo "$folder must be an unchanged checkout of $repository at $release" >&2
       exit 2
     fi
-  fi
+  done
   for file in ${given:-}; do
     if [[ -z "${OPERATORS:-}" || ! -e "$OPERATORS/$file" ]]; then
       echo "\$OPERATORS/$file is missing. Set OPERATORS to a folder like that in tests/manual/operators/README.md" >&2
@@ -69,7 +69,8 @@ import_images() {
   step "the images are imported"
 }
 
-helm() { HOME="$files" "$PROGRAMS_CACHE/helm/root/usr/local/bin/helm" "$@"; }
+PATH="$PROGRAMS_CACHE/helm/root/usr/local/bin:$PATH"
+helm() { HOME="$files" command helm "$@"; }
 
 # named FILE NAME: the image that a manifest asks for, with the last part of its name given.
 named() { grep --only-matching --max-count 1 --extended-regexp "[a-z0-9./-]+/$2:[A-Za-z0-9.-]+" "$1" || fail "$1 names no image $2" >&2; }
@@ -80,9 +81,9 @@ printed() {
     { block = block $0 "\n" } END { exit found != 1 }' "$here/../../../deploy/docs/guides/$1" || fail "not one block of $1 has [$2]" >&2
 }
 
-# follow GUIDE TEXT: runs that block as it is printed, in $files.
+# follow GUIDE TEXT [SED_SCRIPT]: runs that block in $files. The script may put local files in the place of downloads.
 follow() {
-  printed "$@" >"$files/block"
+  printed "$1" "$2" | sed "${3:-}" >"$files/block"
   HOME="$files" timeout "$((3 * WAIT_SECONDS))" env -C "$files" bash -euo pipefail block || fail "the guide's block with [$2]"
   step "ok: the guide's block with [$2]"
 }
@@ -98,7 +99,7 @@ install_chart() {
 pods() { query "/api/v1/namespaces/default/pods?labelSelector=$1" "${@:2}"; }
 
 has_no_restarts() {
-  same "containers that were restarted" "" "$(query /api/v1/pods '[.items[].status.containerStatuses[]? | select(.restartCount > 0).name] | join(" ")')"
+  answers "containers that were restarted" "" query /api/v1/pods '[.items[].status.containerStatuses[]? | select(.restartCount > 0).name] | join(" ")'
 }
 
 has_no_problems() { await "kagero status --check" ask status --check; }
