@@ -83,7 +83,7 @@ printed() {
 
 # follow GUIDE TEXT [SED_SCRIPT]: runs that block in $files. The script may put local files in the place of downloads.
 follow() {
-  printed "$1" "$2" | sed "${3:-}" >"$files/block"
+  printed "$1" "$2" | sed "${3:-}" >"$files/block" || exit
   HOME="$files" timeout "$((3 * WAIT_SECONDS))" env -C "$files" bash -euo pipefail block || fail "the guide's block with [$2]"
   step "ok: the guide's block with [$2]"
 }
