@@ -14,9 +14,11 @@ checkout="$(checkout_of "$pinned")"
 
 # The closed host can download nothing.
 if [[ -z "${CLOSED_HOST:-}" ]]; then
-  for source in $pinned; do
-    repository="${source%==*}" release="${source#*==}" folder="$(checkout_of "$source")"
-    [[ -d "$folder" ]] || git -c advice.detachedHead=false clone --quiet --depth 1 --branch "$release" "https://github.com/$repository" "$folder"
+  mkdir -p "$PROGRAMS_SOURCES"
+  for pinned_source in $pinned; do
+    repository="${pinned_source%==*}" release="${pinned_source#*==}" folder="$(checkout_of "$pinned_source")"
+    [[ -d "$folder" ]] ||
+      git -C "$PROGRAMS_SOURCES" -c advice.detachedHead=false clone --quiet --depth 1 --branch "$release" "https://github.com/${pinned_source%==*}"
     if ! git -C "$folder" diff --quiet "$release" --; then
       echo "$folder must be an unchanged checkout of $repository at $release" >&2
       exit 2
