@@ -214,14 +214,19 @@ fn a_certificate_that_cannot_be_counted_is_no_failure() {
     let cluster = Cluster::start();
     cluster.create_ingress("web", HOST);
     let machines = &cluster.machines;
-    await_output(machines, &["get", "events"], "CertificateIssued");
-    let account =
-        "--namespace=kube-system patch secret kagero-acme-account -p {\"immutable\":true}";
-    machines.kubectl_ok("n2", &account.split(' ').collect::<Vec<_>>());
-    machines.kubectl_ok("n2", &["delete", "secret", "web", "--wait=false"]);
-    await_output(machines, &["get", "events"], "CertificateUncounted");
-    machines.kubectl_ok("n2", &["get", "secret", "web"]);
+    // Until the account's Secret is deleted in the middle of an order.
+    until("CertificateUncounted", CERTIFICATE_TIMEOUT, || {
+        for (namespace, name) in [("kube-system", "kagero-acme-account"), ("default", "web")] {
+            let flags = ["--ignore-not-found", "--wait=false", "-n", namespace];
+            machines.kubectl("n2", &[&["delete", "secret", name], &flags[..]].concat());
+        }
+        let output = machines.kubectl("n2", &["get", "events"]);
+        let events = String::from_utf8_lossy(&output.stdout).into_owned();
+        let is_seen = events.contains("CertificateUncounted");
+        is_seen.then_some(()).ok_or(events)
+    });
     let events = machines.kubectl_ok("n2", &["get", "events"]);
+    assert!(events.contains("CertificateIssued"), "{events}");
     assert!(!events.contains("CertificateFailed"), "{events}");
 }
 

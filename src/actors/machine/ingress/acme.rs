@@ -230,8 +230,8 @@ impl AcmeClient {
                 self.write_event(&due.ingress, Level::Normal, "CertificateIssued", &message);
                 if let Err(status) = counted {
                     let message = format!(
-                        "Repeated orders for {hosts} have no brake, because the Secret \
-                         {NAMESPACE}/{ACCOUNT_SECRET} cannot count them: {status}. Let it be changed"
+                        "The certificate for {hosts} does not count for the brake on repeats, because \
+                         Secret {NAMESPACE}/{ACCOUNT_SECRET} cannot be written: {status}"
                     );
                     self.write_event(
                         &due.ingress,
