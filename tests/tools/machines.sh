@@ -166,6 +166,9 @@ install_with() {
     fail "the installation on machine $1: $(tail "$machine/log")"
 }
 
+attach_disk() { mount --bind "$machine/disk" /var/lib/kagero; }
+run_node() { exec "$machine/kagero" run --config "$machine/config.yaml" --cloud "$cloud"; }
+
 # first_process NAME ADDRESS [IPV6_ADDRESS]: like the systemd unit, it starts the node again 1 s after it has ended.
 first_process() {
   hostname "$1"
@@ -173,7 +176,7 @@ first_process() {
   mkdir -p /run/systemd/system /run/proc
   # A user namespace may mount /proc only if one mount of it has no part covered, as the boot id is below.
   mount -t proc proc /run/proc
-  mount --bind "$machine/disk" /var/lib/kagero
+  attach_disk
   mount --bind "$machine/var-log" /var/log
   [[ ! -d "$machine/kubelet" ]] || mount --bind "$machine/kubelet" /var/lib/kubelet
   mount --bind "$machine/boot" /proc/sys/kernel/random/boot_id
@@ -194,7 +197,7 @@ first_process() {
       echo none >"$machine/pid"
       sleep 0.1
     done
-    "$machine/kagero" run --config "$machine/config.yaml" --cloud "$cloud" &
+    run_node &
     echo $! >"$machine/pid"
     wait $! || echo "the node ended with code $?"
     [[ -f "$machine/off" ]] || sleep 1
@@ -210,7 +213,7 @@ boot() {
     cat /proc/sys/kernel/random/uuid >"$machine/boot"
     echo "-- boot" >>"$machine/log"
     # Expanded here, so that the job's only child is the machine's first process.
-    script="$(declare -f first_process); first_process $(name "$n") 10.0.0.$n ${ipv6_prefix:+$ipv6_prefix$n}"
+    script="$(declare -f attach_disk run_node first_process); first_process $(name "$n") 10.0.0.$n ${ipv6_prefix:+$ipv6_prefix$n}"
     machine="$machine" cloud="$cloud" PATH="$files/bin:$PATH" unshare --net --mount --uts --pid --fork --kill-child --mount-proc \
       bash -ec "$script" >>"$machine/log" 2>&1 </dev/null &
     parent=$!
