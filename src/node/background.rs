@@ -37,6 +37,7 @@ use kagero_machine::worker::routes::keep_routes_updated;
 use kagero_machine::worker::termination_watcher::{Collaborators, TerminationWatcher};
 use kagero_protocol::messages::{SnapshotStatus, Submit};
 use kagero_raft::{ClusterId, PeerId};
+use kagero_records::vitals::IngressTrouble;
 use kagero_store::View;
 use tokio::sync::watch;
 
@@ -261,9 +262,15 @@ pub(super) fn start_follower(
 }
 
 /// Starts the tasks that set up the network of this node's pods: Services, NetworkPolicies, and routes to other nodes.
-pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, options: &Options, id: PeerId) {
+/// Returns the sites that the policies block, unless the node runs no pods.
+pub(super) fn start_pod_network(
+    actors: &NodeActors,
+    env: &Env,
+    options: &Options,
+    id: PeerId,
+) -> Option<watch::Receiver<Vec<IngressTrouble>>> {
     if !env.runtime.runs_pods() {
-        return;
+        return None;
     }
     let (node, threads) = (options.name.as_str(), env.workers.for_flow("pod network"));
     let new_replica = || {
@@ -292,5 +299,7 @@ pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, options: &Option
         threads.clone(),
         options.process_memory_bytes,
     );
+    let blocked_sites = policies.blocked_sites();
     kagero_env::task::spawn(policies.run());
+    Some(blocked_sites)
 }

@@ -409,7 +409,7 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
     let images = registry::replicate(&env, &actors, registry.as_ref());
     let failures = kagero_volumes::backup::failures::Failures::default();
     let backups = backups::start(&actors, &env, &options, depots, images, failures.clone());
-    background::start_pod_network(&actors, &env, &options, id);
+    let blocked_sites = background::start_pod_network(&actors, &env, &options, id);
     let informer =
         leader_lanes::start(lanes, &env, &options, &actors, parts.keeps_last_words).await?;
     let watch = |it| {
@@ -418,7 +418,7 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
             &options,
             &actors,
             (informer, ingress.clone(), failures),
-            parts.devices,
+            (parts.devices, blocked_sites),
             it,
         )
     };

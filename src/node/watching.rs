@@ -10,8 +10,9 @@ use kagero_leader::informer::GetCache;
 use kagero_leader::watchman::{self, Receivers, Watchman};
 use kagero_machine::ingress;
 use kagero_machine::worker::agent::space::MeasureSpace;
-use kagero_records::vitals::Vitals;
+use kagero_records::vitals::{IngressTrouble, Vitals};
 use kagero_volumes::backup::failures::Failures;
+use tokio::sync::watch;
 
 use super::{NodeActors, Options};
 
@@ -29,7 +30,10 @@ pub(super) fn start(
     options: &Options,
     actors: &NodeActors,
     (informer, ingress, backup_failures): (Recipient<GetCache>, ingress::Handle, Failures),
-    devices: Option<Rc<Devices>>,
+    (devices, blocked_sites): (
+        Option<Rc<Devices>>,
+        Option<watch::Receiver<Vec<IngressTrouble>>>,
+    ),
     watching: Watching,
 ) -> prometheus::Result<Addr<Watchman>> {
     let (agent, disk) = (
@@ -38,9 +42,11 @@ pub(super) fn start(
     );
     let orders_certificates = options.ingress.as_ref().is_some_and(|it| it.acme.is_some());
     let vitals: watchman::MeasureVitals = Box::new(move || {
+        let mut ingresses = ingress.troubles();
+        ingresses.extend(blocked_sites.iter().flat_map(|it| it.borrow().clone()));
         let known = Vitals {
             sites: ingress.traffic(),
-            ingresses: ingress.troubles(),
+            ingresses,
             journal_failure: disk
                 .as_ref()
                 .and_then(kagero_epochs::disk::Disk::journal_problem),

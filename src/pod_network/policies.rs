@@ -60,6 +60,21 @@ pub struct PodPolicy {
     pub egress: Option<BTreeSet<AllowRule>>,
 }
 
+impl PodPolicy {
+    /// Whether `client`, which is on another machine or another pod, may connect to this port of the pod.
+    pub fn admits(&self, client: IpAddr, protocol: Protocol, port: u16) -> bool {
+        let has_port =
+            |it: &PortRange| it.protocol == protocol && (it.first..=it.last).contains(&port);
+        let admits = |rule: &AllowRule| {
+            rule.peers.contains(client)
+                && (rule.ports.is_empty() || rule.ports.iter().any(has_port))
+        };
+        self.ingress
+            .as_ref()
+            .is_none_or(|rules| rules.iter().any(admits))
+    }
+}
+
 /// One rule of a policy: the peers and ports with which connections are allowed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AllowRule {
@@ -83,6 +98,19 @@ pub enum Peers {
         /// The parts of the range that are excluded.
         except: BTreeSet<Range>,
     },
+}
+
+impl Peers {
+    /// Whether `address` is one of them.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        match self {
+            Self::All => true,
+            Self::Pods(pods) => pods.contains(&address),
+            Self::Block { range, except } => {
+                range.contains(address) && !except.iter().any(|part| part.contains(address))
+            }
+        }
+    }
 }
 
 /// An inclusive range of ports of one protocol. 0 to 65535 means all ports.

@@ -15,6 +15,8 @@ use crate::usage::Supply;
 pub const AMPLE_BYTES: u64 = 20 << 30;
 const DISK_FREE_PERCENT_MIN: u128 = 15;
 const DISK_PARTS_MAX: usize = 5;
+/// Each source of an [`IngressTrouble`] tells so many. There may be thousands of Ingresses.
+pub const INGRESS_TROUBLES_MAX: usize = 200;
 
 /// Whether a disk is nearly full. That begins before it is short.
 pub fn is_filling(disk: Supply) -> bool {
@@ -35,7 +37,7 @@ pub struct Vitals {
     pub volumes: Vec<VolumeSpace>,
     /// The sites that have had visitors here.
     pub sites: Vec<SiteTraffic>,
-    /// What its Ingress server does not serve as asked.
+    /// What its Ingress server does not serve as asked, and the sites that its NetworkPolicies block.
     pub ingresses: Vec<IngressTrouble>,
     /// What is wrong with its device plug-ins.
     pub devices: Vec<DeviceTrouble>,
@@ -144,6 +146,8 @@ pub struct IngressTrouble {
 pub enum IngressEffect {
     /// They do not reach the site, or one of its hosts.
     Closed,
+    /// A NetworkPolicy keeps the proxies of other machines from its pods on this one.
+    Blocked,
     /// This node does not have the ports.
     NoPorts,
     /// Its Secret has no usable certificate.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use kagero_env::data_plane::{AllowRule, Peers, PodPolicies};
+use kagero_env::data_plane::{AllowRule, PodPolicies};
 
 use crate::world::World;
 
@@ -56,13 +56,7 @@ pub fn check(world: &World) -> Result<u64, NotIsolated> {
 /// `pod_network/policies.rs`. If the machine has no rules (`None`), every connection is allowed. If it has rules but
 /// none for `to`, no connection is allowed.
 fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
-    let matches_client = |rule: &AllowRule| match &rule.peers {
-        Peers::All => true,
-        Peers::Pods(pods) => pods.contains(&from),
-        Peers::Block { range, except } => {
-            range.contains(from) && !except.iter().any(|part| part.contains(from))
-        }
-    };
+    let matches_client = |rule: &AllowRule| rule.peers.contains(from);
     let allows_client = |ingress: &BTreeSet<AllowRule>| ingress.iter().any(matches_client);
     rules.is_none_or(|rules| {
         let policy = rules.get(&to);
@@ -74,7 +68,7 @@ fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use kagero_env::data_plane::PodPolicy;
+    use kagero_env::data_plane::{Peers, PodPolicy};
 
     use super::*;
 

@@ -244,6 +244,15 @@ impl<'a> Check<'a> {
                 &what,
             )
         });
+        let blocked = self.reports.trouble(IngressEffect::Blocked).map(|why| {
+            let remedy = format!(
+                "admit each node's address in the pod network with an `ipBlock`: `kubectl -n {} edit networkpolicies`",
+                self.object.namespace
+            );
+            let gist = "a NetworkPolicy blocks the proxies of other machines";
+            self.down(Outage::new(gist, why.to_owned(), remedy), &what)
+        });
+        let blocked = blocked.filter(|_| !self.only_redirects());
         let unserved = match self.is_ours {
             _ if rows.is_empty() => None,
             true if is_any_node_serving => None,
@@ -253,7 +262,7 @@ impl<'a> Check<'a> {
             ),
             false => controllers.check(self.ingress, &what),
         };
-        (rows, closed.or(down).or(unserved))
+        (rows, closed.or(down).or(unserved).or(blocked))
     }
 
     fn down(&self, outage: Outage, what: &str) -> Finding {

@@ -147,6 +147,7 @@ fn what_the_proxy_and_its_visitors_see() {
     let mut lab = shop();
     for (effect, reason) in [
         (IngressEffect::Closed, "SiteDown"),
+        (IngressEffect::Blocked, "SiteDown"),
         (IngressEffect::Ignored, "SiteMisconfigured"),
     ] {
         lab.set_vitals("n1", with_trouble(effect));

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::networking::v1::{Ingress, IngressRule};
+use k8s_openapi::api::networking::v1::{Ingress, IngressRule, IngressServiceBackend};
 use serde::{Deserialize, Serialize};
 
 /// Annotation of an Ingress: the other namespaces that may use its hosts, or `*`.
@@ -43,6 +43,14 @@ fn guests(ingress: &Ingress) -> BTreeSet<&str> {
 pub fn rules_of(ingress: &Ingress) -> impl Iterator<Item = &IngressRule> {
     let specs = ingress.spec.iter();
     specs.flat_map(|spec| spec.rules.iter().flatten())
+}
+
+/// The Services to which an Ingress' paths and its default backend lead, with repetitions.
+pub fn backends_of(ingress: &Ingress) -> impl Iterator<Item = &IngressServiceBackend> {
+    let paths = rules_of(ingress).flat_map(|rule| rule.http.iter().flat_map(|http| &http.paths));
+    let default = ingress.spec.iter().flat_map(|spec| &spec.default_backend);
+    let backends = paths.map(|path| &path.backend).chain(default);
+    backends.filter_map(|backend| backend.service.as_ref())
 }
 
 /// Whether a rule only answers ACME challenges, like those that cert-manager creates for a minute.

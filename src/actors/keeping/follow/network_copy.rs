@@ -7,6 +7,7 @@ use bytes::Bytes;
 use k8s_openapi::api::networking::v1::Ingress;
 use kagero_records::traffic::NODE_LABELS;
 use kagero_resource::cache::addresses::LEASE_KEY_PREFIX;
+use kagero_resource::cache::ingress_hosts::backends_of;
 use kagero_resource::cache::ingresses::{SERVES_INGRESS, SERVES_OWN_ADDRESSES, class_of};
 use kagero_resource::cache::nodes::{CONTACT, INCARNATION};
 use kagero_resource::corefile;
@@ -93,12 +94,15 @@ fn trim(key: &str, json: &Bytes) -> Bytes {
     }
 }
 
-/// NetworkPolicies need only the class of an Ingress.
+/// NetworkPolicies need only the class and the backends of an Ingress.
 fn trim_ingress(ingress: &[u8]) -> Bytes {
     let ingress: Ingress = serde_json::from_slice(ingress).unwrap_or_default();
-    json!({"metadata": {}, "spec": {"ingressClassName": class_of(&ingress)}})
-        .to_string()
-        .into()
+    let paths: Vec<Value> = backends_of(&ingress)
+        .map(|service| json!({"backend": {"service": service}, "pathType": "Prefix"}))
+        .collect();
+    let spec =
+        json!({"ingressClassName": class_of(&ingress), "rules": [{"http": {"paths": paths}}]});
+    json!({"metadata": {}, "spec": spec}).to_string().into()
 }
 
 /// An object with those of the named fields that `object` has.
@@ -218,9 +222,10 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_learns_only_the_class_of_an_ingress() {
+    fn a_follower_learns_only_the_class_and_the_backends_of_an_ingress() {
         let annotations = json!({"kubernetes.io/ingress.class": "nginx", "a": "private"});
-        let ingress = json!({"metadata": {"annotations": annotations}, "spec": {"rules": [{"host": "private"}]}});
+        let path = json!({"path": "/private", "pathType": "Exact", "backend": {"service": {"name": "web"}}});
+        let ingress = json!({"metadata": {"annotations": annotations}, "spec": {"rules": [{"host": "private", "http": {"paths": [path]}}]}});
         let copy = |has_policies| {
             copied(
                 "ingresses.networking.k8s.io/a/b",
@@ -231,7 +236,7 @@ mod tests {
         assert_eq!(copy(false), None);
         assert_eq!(
             copy(true).unwrap(),
-            r#"{"metadata":{},"spec":{"ingressClassName":"nginx"}}"#
+            r#"{"metadata":{},"spec":{"ingressClassName":"nginx","rules":[{"http":{"paths":[{"backend":{"service":{"name":"web"}},"pathType":"Prefix"}]}}]}}"#
         );
     }
 

@@ -21,6 +21,7 @@ use kagero_ingress::{
 };
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::crossings::service_of_dns_name;
+use kagero_resource::cache::ingress_hosts::backends_of;
 use kagero_resource::cache::ingresses::class_of;
 use kagero_resource::limits::without_middle;
 use kagero_resource::validate::ingress::patterns::{is_pattern, split_look_ahead};
@@ -75,17 +76,8 @@ pub(super) fn used_services(
     ingress: &Ingress,
     lookup: &dyn ObjectLookup,
 ) -> BTreeSet<ObjectKey> {
-    let spec = ingress.spec.as_ref();
-    let rules = spec
-        .and_then(|spec| spec.rules.as_ref())
-        .into_iter()
-        .flatten();
-    let paths = rules.flat_map(|rule| rule.http.iter().flat_map(|http| &http.paths));
-    let default_backend = spec.and_then(|spec| spec.default_backend.as_ref());
-    let backends = paths.map(|path| &path.backend).chain(default_backend);
-    let names = backends.filter_map(|backend| Some(&backend.service.as_ref()?.name));
-    let mut service_keys: BTreeSet<_> = names
-        .map(|name| ObjectKey::new(&key.namespace, name))
+    let mut service_keys: BTreeSet<_> = backends_of(ingress)
+        .map(|backend| ObjectKey::new(&key.namespace, &backend.name))
         .collect();
     let external_auth = annotations::read(ingress.metadata.annotations.as_ref()).external_auth;
     let auth_service = external_auth.and_then(|external_auth| {

@@ -4,14 +4,11 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use kagero_records::vitals::{IngressEffect, IngressTrouble};
+use kagero_records::vitals::{INGRESS_TROUBLES_MAX, IngressEffect, IngressTrouble};
 use kagero_resource::ObjectKey;
 
 use super::acme::Held;
 use super::routes::{Problem, UNGUARDED};
-
-/// Each kind of trouble is told for so many Ingresses. There may be thousands.
-const TROUBLES_MAX: usize = 200;
 
 /// Cheap to clone.
 #[derive(Clone, Default)]
@@ -35,14 +32,14 @@ impl Troubles {
         let troubles = first
             .into_iter()
             .map(|((effect, ingress), message)| trouble(ingress, effect, message));
-        self.0.borrow_mut().of_rules = troubles.take(TROUBLES_MAX).collect();
+        self.0.borrow_mut().of_rules = troubles.take(INGRESS_TROUBLES_MAX).collect();
     }
 
     pub(super) fn set_held_orders(&self, held: &BTreeSet<Held>) {
         let troubles = held
             .iter()
             .map(|it| trouble(&it.ingress, it.effect, &it.cause));
-        self.0.borrow_mut().of_orders = troubles.take(TROUBLES_MAX).collect();
+        self.0.borrow_mut().of_orders = troubles.take(INGRESS_TROUBLES_MAX).collect();
     }
 
     pub(super) fn all(&self) -> Vec<IngressTrouble> {

@@ -4,6 +4,7 @@
 //! all connections of a new pod are blocked until the pod's address is in the state and the enforcer has computed the
 //! pod's rules. The delay is some tens of milliseconds, and up to a second among 150,000 pods.
 
+mod blocked_sites;
 mod packed_labels;
 mod pod_policies;
 mod selector_budget;
@@ -19,9 +20,11 @@ use k8s_openapi::api::core::v1::Node;
 use kagero_cluster::replica::{Objects, Replica, StateUpdate};
 use kagero_env::data_plane::{DataPlane, PodPolicies};
 use kagero_env::worker_threads::WorkerThreads;
+use kagero_records::vitals::IngressTrouble;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::split_key;
 use kagero_store::View;
+use tokio::sync::watch;
 
 use self::pod_policies::{Cluster, Namespace, Pod, pod_policies};
 use self::stand_in::StandInSources;
@@ -46,6 +49,7 @@ pub struct PolicyEnforcer {
     peers: Option<PolicyPeers>,
     /// What the data plane last received, if anything. The inner value is `None` if the cluster had no policy.
     sent_rules: Option<Arc<Option<PodPolicies>>>,
+    blocked_sites: watch::Sender<Vec<IngressTrouble>>,
 }
 
 /// The objects that policies can select.
@@ -109,19 +113,28 @@ impl PolicyEnforcer {
             process_memory_bytes,
             peers: None,
             sent_rules: None,
+            blocked_sites: watch::Sender::default(),
         }
+    }
+
+    /// The Ingresses whose pods on this machine the proxies of other machines may not reach.
+    pub fn blocked_sites(&self) -> watch::Receiver<Vec<IngressTrouble>> {
+        self.blocked_sites.subscribe()
     }
 
     /// Keeps the data plane's rules up to date until the node stops.
     pub async fn run(mut self) {
         while let Some(state_update) = self.replica.next().await {
-            let mut has_changed = state_update
-                .changes_under(POLICIES_PREFIX)
-                .is_none_or(|mut changes| changes.next().is_some());
+            let has_changes = |prefix| {
+                let changes = state_update.changes_under(prefix);
+                changes.is_none_or(|mut changes| changes.next().is_some())
+            };
+            let mut has_changed = has_changes(POLICIES_PREFIX);
             if state_update.view.range(POLICIES_PREFIX).next().is_none() {
                 self.peers = None;
             } else if let Some(peers) = &mut self.peers {
                 has_changed |= peers.update(&state_update, &self.node).await;
+                has_changed |= blocked_sites::SOURCES.into_iter().any(has_changes);
             } else {
                 let mut peers = PolicyPeers::new();
                 peers
@@ -162,17 +175,25 @@ impl PolicyEnforcer {
         });
         let (sent_rules, view) = (self.sent_rules.clone(), view.clone());
         let changed_rules = move || {
-            let rules = cluster.map(|cluster| pod_policies(&cluster.with_exposed_ports(&view)));
-            (sent_rules.as_deref() != Some(&rules)).then(|| (Arc::new(rules.clone()), rules))
+            let cluster = cluster.map(|cluster| cluster.with_exposed_ports(&view));
+            let rules = cluster.as_ref().map(pod_policies);
+            let blocked = cluster.iter().zip(&rules);
+            let blocked: Vec<IngressTrouble> = blocked
+                .flat_map(|(cluster, rules)| blocked_sites::find(&view, cluster, rules))
+                .collect();
+            let is_new = sent_rules.as_deref() != Some(&rules);
+            (is_new.then(|| (Arc::new(rules.clone()), rules)), blocked)
         };
         // A single policy may have thousands of selectors, which take seconds.
         let flow = self.worker_threads.for_flow("system:kagero:policies");
         match flow.compute(changed_rules).await {
-            Ok(Some((copy, rules))) => {
-                self.data_plane.set_policies(rules).await;
-                self.sent_rules = Some(copy);
+            Ok((new_rules, blocked)) => {
+                if let Some((copy, rules)) = new_rules {
+                    self.data_plane.set_policies(rules).await;
+                    self.sent_rules = Some(copy);
+                }
+                self.blocked_sites.send_replace(blocked);
             }
-            Ok(None) => {}
             Err(error) => {
                 tracing::error!(%error, "NetworkPolicies cannot be evaluated; the earlier rules stay");
             }

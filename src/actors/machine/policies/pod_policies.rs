@@ -393,7 +393,7 @@ impl Cluster {
     }
 
     /// The pods of this machine, once for each of their addresses.
-    fn local_pods(&self) -> Vec<LocalPod<'_>> {
+    pub(super) fn local_pods(&self) -> Vec<LocalPod<'_>> {
         let local = self.pods.iter().filter(|(_, pod)| {
             let node = pod.spec.node_name.as_ref();
             node.is_some_and(|node| self.nodes.contains(node))

@@ -19,11 +19,11 @@ use kagero_cluster::replica::StateUpdate;
 use kagero_env::data_plane::{AllowRule, Peers, PortRange, Protocol};
 use kagero_pod_network::gateway;
 use kagero_resource::ObjectKey;
+use kagero_resource::cache::SERVICE_NAME_LABEL;
 use kagero_resource::cache::ingresses::{
     class_of, is_served_in, serves_ingresses, serves_own_addresses,
 };
 use kagero_resource::cache::ports::is_load_balancer;
-use kagero_resource::cache::{SERVICE_NAME_LABEL, split_key};
 use kagero_resource::selector::Labels;
 use kagero_resource::validate::ingress::global::Controller;
 use kagero_store::View;
@@ -32,7 +32,8 @@ use super::pod_policies::{Namespace, ObjectList};
 use crate::ingress::picked::Picked;
 
 const CLASSES_PREFIX: &str = "ingressclasses.networking.k8s.io/";
-const SLICES_PREFIX: &str = "endpointslices.discovery.k8s.io/";
+pub(super) const INGRESSES_PREFIX: &str = "ingresses.networking.k8s.io/";
+pub(super) const SLICES_PREFIX: &str = "endpointslices.discovery.k8s.io/";
 const ALL_TCP: PortRange = PortRange {
     protocol: Protocol::Tcp,
     first: 0,
@@ -112,10 +113,12 @@ fn selects(
 pub(super) struct StandIn {
     controllers: Vec<Controller>,
     proxies: Arc<BTreeSet<IpAddr>>,
+    /// The addresses of the proxies that serve every Ingress, by their nodes. They are known also without a controller.
+    serving: Arc<BTreeMap<String, Vec<IpAddr>>>,
     /// The Services with a node port or an external address.
     exposed: BTreeSet<ObjectKey>,
-    /// The TCP ports that these lead to. [`Self::read_exposed_ports`] fills it.
-    exposed_ports: BTreeMap<IpAddr, BTreeSet<u16>>,
+    /// The TCP ports that these lead to, each with one of them. [`Self::read_exposed_ports`] fills it.
+    exposed_ports: BTreeMap<IpAddr, BTreeMap<u16, ObjectKey>>,
 }
 
 impl StandIn {
@@ -151,7 +154,7 @@ impl StandIn {
         for range in ranges.filter(|it| it.protocol == Protocol::Tcp && it.first <= it.last) {
             let exposed = self.exposed_ports.get(&address).into_iter();
             let mut start = Some(range.first);
-            for &hole in exposed.flat_map(|ports| ports.range(range.first..=range.last)) {
+            for (&hole, _) in exposed.flat_map(|ports| ports.range(range.first..=range.last)) {
                 let first = start.filter(|first| *first < hole);
                 open.extend(first.map(|first| PortRange {
                     first,
@@ -168,51 +171,74 @@ impl StandIn {
         })
     }
 
+    /// The Service because of which [`Self::rule`] leaves this port of a pod closed.
+    pub(super) fn exposing(&self, address: IpAddr, port: u16) -> Option<&ObjectKey> {
+        self.exposed_ports.get(&address)?.get(&port)
+    }
+
+    /// The addresses from which the proxies of other nodes than `local` connect.
+    pub(super) fn other_proxies(&self, local: &BTreeSet<String>) -> impl Iterator<Item = IpAddr> {
+        let others = self.serving.iter().filter(|it| !local.contains(it.0));
+        others.flat_map(|(_, addresses)| addresses).copied()
+    }
+
     /// This decodes whole namespaces of EndpointSlices, so it must not run on a lane. `is_local` picks the pods that matter.
     pub(super) fn read_exposed_ports(&mut self, view: &View, is_local: impl Fn(IpAddr) -> bool) {
         let namespaces: BTreeSet<_> = self.exposed.iter().map(|key| &key.namespace).collect();
         for namespace in namespaces {
-            let prefix = format!("{SLICES_PREFIX}{namespace}/");
-            let slices = view.range(&prefix).filter_map(|(_, record)| {
-                serde_json::from_slice::<EndpointSlice>(&record.value).ok()
-            });
-            for slice in slices {
-                let service = slice
-                    .metadata
-                    .labels
-                    .as_ref()
-                    .and_then(|it| it.get(SERVICE_NAME_LABEL));
-                if !service
-                    .is_some_and(|name| self.exposed.contains(&ObjectKey::new(namespace, name)))
-                {
+            for (name, slices) in slices_by_service(view, namespace) {
+                let Some(service) = self.exposed.get(&ObjectKey::new(namespace, name)) else {
                     continue;
-                }
-                let ports = slice.ports.iter().flatten();
-                let ports =
-                    ports.filter(|port| port.protocol.as_deref().is_none_or(|it| it == "TCP"));
-                let numbers: Vec<u16> = ports
-                    .filter_map(|port| port.port?.try_into().ok())
-                    .collect();
-                let addresses = slice.endpoints.iter().flat_map(|it| &it.addresses);
-                for address in addresses
-                    .filter_map(|it| it.parse().ok())
-                    .filter(|it| is_local(*it))
-                {
-                    self.exposed_ports
-                        .entry(address)
-                        .or_default()
-                        .extend(&numbers);
+                };
+                for slice in slices {
+                    let ports = slice.ports.iter().flatten();
+                    let numbers: Vec<u16> = ports
+                        .filter(|port| port.protocol.as_deref().is_none_or(|it| it == "TCP"))
+                        .filter_map(|port| port.port?.try_into().ok())
+                        .collect();
+                    let addresses = slice.endpoints.iter().flat_map(|it| &it.addresses);
+                    let addresses = addresses.filter_map(|it| it.parse().ok());
+                    for address in addresses.filter(|it| is_local(*it)) {
+                        let ports = self.exposed_ports.entry(address).or_default();
+                        ports.extend(numbers.iter().map(|number| (*number, service.clone())));
+                    }
                 }
             }
         }
     }
 }
 
+/// The EndpointSlices of a namespace, by the names of their Services.
+pub(super) fn slices_by_service(
+    view: &View,
+    namespace: &str,
+) -> BTreeMap<String, Vec<EndpointSlice>> {
+    let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (_, record) in view.range(&format!("{SLICES_PREFIX}{namespace}/")) {
+        if let Ok(slice) = serde_json::from_slice::<EndpointSlice>(&record.value)
+            && let Some(labels) = &slice.metadata.labels
+            && let Some(service) = labels.get(SERVICE_NAME_LABEL)
+        {
+            by_service.entry(service.clone()).or_default().push(slice);
+        }
+    }
+    by_service
+}
+
+/// A node's Ingress server.
+#[derive(PartialEq)]
+struct Proxy {
+    /// From these it connects to pods.
+    addresses: Vec<IpAddr>,
+    /// If not, it serves only Ingresses with an address of their own.
+    serves_all: bool,
+}
+
 /// Keeps a [`StandIn`] up to date.
 pub(super) struct StandInSources {
     /// The class of each Ingress that is written for a [`Controller`].
     classes: Picked<String>,
-    proxies: Picked<Vec<IpAddr>>,
+    proxies: Picked<Proxy>,
     exposed: Picked<()>,
     pub(super) current: StandIn,
 }
@@ -220,14 +246,14 @@ pub(super) struct StandInSources {
 impl StandInSources {
     pub(super) fn new() -> Self {
         Self {
-            classes: Picked::new("ingresses.networking.k8s.io/"),
+            classes: Picked::new(INGRESSES_PREFIX),
             proxies: Picked::new("nodes/"),
             exposed: Picked::new("services/"),
             current: StandIn::default(),
         }
     }
 
-    /// Applies the changes of the state. Returns true if the rules may change.
+    /// Applies the changes of the state. Returns true if the rules may change, which they also may with any EndpointSlice.
     pub(super) async fn update(&mut self, state_update: &StateUpdate) -> bool {
         let mut has_changed = state_update
             .changes_under(CLASSES_PREFIX)
@@ -237,11 +263,7 @@ impl StandInSources {
             .update(state_update, foreign_class)
             .await
             .is_empty();
-        has_changed |= !self
-            .proxies
-            .update(state_update, proxy_addresses)
-            .await
-            .is_empty();
+        has_changed |= !self.proxies.update(state_update, proxy_of).await.is_empty();
         has_changed |= !self
             .exposed
             .update(state_update, exposed_service)
@@ -252,19 +274,7 @@ impl StandInSources {
             has_changed = current != self.current;
             self.current = current;
         }
-        let exposed = &self.current.exposed;
-        let may_be_exposed = |slice: ObjectKey| {
-            let next = exposed.range(ObjectKey::new(&slice.namespace, "")..).next();
-            next.is_some_and(|service| service.namespace == slice.namespace)
-        };
         has_changed
-            || state_update
-                .changes_under(SLICES_PREFIX)
-                .is_none_or(|changes| {
-                    changes
-                        .filter_map(|(key, _)| Some(split_key(key)?.1))
-                        .any(may_be_exposed)
-                })
     }
 
     fn stand_in(&self, view: &View) -> StandIn {
@@ -292,12 +302,20 @@ impl StandInSources {
                 controllers.push(controller);
             }
         }
+        let proxies = self.proxies.by_key.iter();
+        let serving = proxies.clone().filter(|(_, proxy)| proxy.serves_all);
+        let serving = serving.map(|(key, proxy)| (key.name.clone(), proxy.addresses.clone()));
+        let serving = Arc::new(serving.collect());
         if controllers.is_empty() {
-            return StandIn::default();
+            return StandIn {
+                serving,
+                ..StandIn::default()
+            };
         }
         StandIn {
             controllers,
-            proxies: Arc::new(self.proxies.by_key.values().flatten().copied().collect()),
+            proxies: Arc::new(proxies.flat_map(|it| &it.1.addresses).copied().collect()),
+            serving,
             exposed: self.exposed.by_key.keys().cloned().collect(),
             exposed_ports: BTreeMap::new(),
         }
@@ -310,16 +328,16 @@ fn foreign_class(ingress: &[u8]) -> Option<String> {
     Controller::named_in(class).map(|_| class.to_owned())
 }
 
-fn proxy_addresses(node: &[u8]) -> Option<Vec<IpAddr>> {
+fn proxy_of(node: &[u8]) -> Option<Proxy> {
     let Node { metadata, spec, .. } = serde_json::from_slice(node).ok()?;
     let spec = spec.filter(|_| serves_ingresses(&metadata) || serves_own_addresses(&metadata))?;
     let ranges = spec.pod_cidr.iter().chain(spec.pod_cidrs.iter().flatten());
-    Some(
-        ranges
-            .filter_map(|range| range.parse().ok())
-            .map(gateway)
-            .collect(),
-    )
+    let ranges = ranges.filter_map(|range| range.parse().ok());
+    let addresses: BTreeSet<IpAddr> = ranges.map(gateway).collect();
+    Some(Proxy {
+        addresses: addresses.into_iter().collect(),
+        serves_all: serves_ingresses(&metadata),
+    })
 }
 
 fn exposed_service(service: &[u8]) -> Option<()> {
@@ -338,26 +356,34 @@ fn exposed_service(service: &[u8]) -> Option<()> {
 mod tests {
     use kagero_cluster::replica::Replica;
     use kagero_cluster::testing::store::{published, write};
+    use kagero_env::data_plane::PodPolicies;
     use kagero_env::worker_threads::WorkerThreads;
     use kagero_raft::{PeerId, Role};
+    use kagero_records::vitals::IngressTrouble;
     use kagero_resource::cache::ingresses::SERVES_INGRESS;
     use kagero_resource::cache::nodes::INCARNATION;
     use kagero_store::Store;
     use serde_json::{Value, json};
     use tokio::sync::watch;
 
+    use super::super::blocked_sites;
     use super::super::pod_policies::{Cluster, pod_policies};
     use super::*;
 
-    /// The TCP ports of a pod that `rule` opens to the proxies, beside these objects and an Ingress of `class`.
-    async fn open_ports(class: &str, rule: Value, objects: &[(&str, Value)]) -> Vec<(u16, u16)> {
+    /// The rules of a pod under `rule`, and the blocked sites, beside these objects and an Ingress of `class`.
+    async fn evaluate(
+        class: &str,
+        rule: Value,
+        objects: &[(&str, Value)],
+    ) -> (PodPolicies, Vec<IngressTrouble>) {
         let node = |range: &str, serving: &str| json!({"metadata": {"annotations": {INCARNATION: "1", SERVES_INGRESS: serving}}, "spec": {"podCIDR": range}});
         let always = [
             ("nodes//proxy", node("10.42.2.0/24", "1")),
+            ("nodes//n1", node("10.42.1.0/24", "1")),
             ("nodes//other", node("10.42.3.0/24", "0")),
             (
                 "ingresses.networking.k8s.io/a/web",
-                json!({"spec": {"ingressClassName": class}}),
+                json!({"spec": {"ingressClassName": class, "defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}}}),
             ),
         ];
         let mut store = Store::new();
@@ -375,7 +401,7 @@ mod tests {
         let policy =
             json!({"spec": {"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [rule]}});
         let pod = json!({"spec": {"nodeName": "n1"}, "status": {"podIP": "10.42.1.2"}});
-        let policies = pod_policies(&Cluster {
+        let cluster = Cluster {
             policies: vec![(ObjectKey::new("a", "p"), policy.to_string().into())],
             pods: vec![(
                 ObjectKey::new("a", "web"),
@@ -385,8 +411,17 @@ mod tests {
             nodes: ["n1".to_owned()].into(),
             stand_in: sources.current,
             process_memory_bytes: 1 << 30,
-        });
-        let proxies = Peers::Pods(Arc::new([IpAddr::from([10, 42, 2, 1])].into()));
+        };
+        let policies = pod_policies(&cluster);
+        let blocked = blocked_sites::find(&update.view, &cluster, &policies);
+        (policies, blocked)
+    }
+
+    /// The TCP ports of the pod that `rule` opens to the proxies.
+    async fn open_ports(class: &str, rule: Value, objects: &[(&str, Value)]) -> Vec<(u16, u16)> {
+        let (policies, _) = evaluate(class, rule, objects).await;
+        let proxies = [[10, 42, 1, 1], [10, 42, 2, 1]].map(IpAddr::from);
+        let proxies = Peers::Pods(Arc::new(proxies.into()));
         let rules = policies.values().flat_map(|it| it.ingress.iter().flatten());
         let ports = rules
             .filter(|rule| rule.peers == proxies)
@@ -430,6 +465,64 @@ mod tests {
         )];
         let rule = json!({"from": [in_namespace("ingress-nginx")]});
         assert_eq!(open_ports("nginx", rule, &installed).await, []);
+    }
+
+    #[actix::test]
+    async fn a_site_is_named_if_another_machines_proxy_is_not_admitted() {
+        let block = |cidr| json!({"from": [{"ipBlock": {"cidr": cidr}}]});
+        let traefik = || json!({"from": [in_namespace("kube-system")]});
+        for (class, rule, node_port, expected) in [
+            ("traefik", traefik(), 0, None),
+            (
+                "traefik",
+                traefik(),
+                30_080,
+                Some("Service a/web leads there from outside"),
+            ),
+            (
+                "kagero",
+                traefik(),
+                0,
+                Some("such as 10.42.2.1, to port 8080"),
+            ),
+            ("traefik", block("10.42.2.1/32"), 30_080, None),
+            (
+                "kagero",
+                block("10.42.1.0/24"),
+                0,
+                Some("such as 10.42.2.1,"),
+            ),
+            ("kagero", json!({"ports": [{"port": 8080}]}), 0, None),
+            (
+                "kagero",
+                json!({"ports": [{"port": 80}]}),
+                0,
+                Some("port 8080"),
+            ),
+            ("other", block("192.0.2.0/24"), 0, None),
+        ] {
+            let slice = json!({
+                "metadata": {"labels": {SERVICE_NAME_LABEL: "web"}}, "addressType": "IPv4",
+                "endpoints": [{"addresses": ["10.42.1.2"]}, {"addresses": ["10.42.2.2"]}], "ports": [{"port": 8080}],
+            });
+            let objects = [
+                (
+                    "services/a/web",
+                    json!({"spec": {"ports": [{"port": 80, "nodePort": node_port}]}}),
+                ),
+                ("endpointslices.discovery.k8s.io/a/web-1", slice),
+                (
+                    "ingressclasses.networking.k8s.io//other",
+                    json!({"spec": {"controller": "example.com/other"}}),
+                ),
+            ];
+            let (_, blocked) = evaluate(class, rule.clone(), &objects).await;
+            match (&blocked[..], expected) {
+                ([], None) => {}
+                ([only], Some(words)) if only.message.contains(words) => {}
+                _ => panic!("{class} {rule}: {blocked:?}"),
+            }
+        }
     }
 
     #[actix::test]
