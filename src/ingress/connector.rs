@@ -7,20 +7,23 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::Uri;
 use hyper::http::uri::PathAndQuery;
-use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
-use hyper_util::rt::TokioIo;
-use kagero_outbound::{unverified_tls_config, with_tls_limit};
+use kagero_outbound::{WholeRecords, unverified_tls_config, with_tls_limit};
+use rustls::pki_types::ServerName;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 use tower_service::Service;
 
 use crate::send_error::SendError;
@@ -41,7 +44,7 @@ pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 pub(crate) const KEEP_ALIVE_PROBES: u32 = 4;
 
 /// A connection to an endpoint, with or without TLS.
-pub(crate) type BackendStream = TokioIo<MaybeHttpsStream<TokioIo<TcpStream>>>;
+pub(crate) type BackendStream = Either<TcpStream, Box<TlsStream<WholeRecords<TcpStream>>>>;
 
 /// The endpoint that gets a request if the first one is slow to connect.
 pub(crate) struct Spare<'a> {
@@ -61,7 +64,10 @@ impl<'a> Spare<'a> {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Connector(HttpsConnector<HttpConnector<ExternalResolver>>);
+pub(crate) struct Connector {
+    tcp: HttpConnector<ExternalResolver>,
+    tls: Arc<rustls::ClientConfig>,
+}
 
 impl Connector {
     /// The TLS handshake offers `protocols`. No name may lead to the addresses `inside`.
@@ -79,7 +85,10 @@ impl Connector {
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         let mut tls = unverified_tls_config(None)?;
         tls.alpn_protocols = protocols;
-        Ok(Self((tcp, tls).into()))
+        Ok(Self {
+            tcp,
+            tls: Arc::new(tls),
+        })
     }
 
     pub(crate) async fn connect(
@@ -87,17 +96,20 @@ impl Connector {
         endpoint: &str,
         is_tls: bool,
     ) -> Result<BackendStream, SendError> {
-        let connecting =
-            self.0
-                .clone()
-                .call(uri_at(endpoint, is_tls, PathAndQuery::from_static("/"))?);
-        match connecting.await {
-            Ok(stream) => Ok(TokioIo::new(stream)),
-            // The errors of TCP have a type of their own.
-            Err(error) => Err(match error.downcast::<io::Error>() {
-                Ok(error) => SendError::Handshake(with_tls_limit(*error).to_string()),
-                Err(error) => SendError::connect(error),
-            }),
+        let uri = uri_at(endpoint, is_tls, PathAndQuery::from_static("/"))?;
+        let host = uri.host().filter(|_| is_tls);
+        let name = host.map(|host| ServerName::try_from(host.trim_matches(['[', ']']).to_owned()));
+        let name = name.transpose().map_err(SendError::connect)?;
+        let tcp = self.tcp.clone().call(uri).await;
+        let tcp = tcp.map_err(SendError::connect)?.into_inner();
+        let Some(name) = name else {
+            return Ok(Either::Left(tcp));
+        };
+        let handshake = TlsConnector::from(self.tls.clone()).connect(name, WholeRecords::new(tcp));
+        // Its state is large, and most connections have no TLS.
+        match Box::pin(handshake).await {
+            Ok(tls) => Ok(Either::Right(Box::new(tls))),
+            Err(error) => Err(SendError::Handshake(with_tls_limit(error).to_string())),
         }
     }
 
@@ -134,16 +146,16 @@ impl Connector {
         let Ok(uri) = uri_at(endpoint, false, PathAndQuery::from_static("/")) else {
             return false;
         };
-        let mut attempt = self.0.clone().call(uri.clone()).await.map(TokioIo::new);
+        let mut attempt = self.tcp.clone().call(uri.clone()).await;
         // A program may close its listener last. That resets the connections that it has not accepted.
         if let Ok(probe) = &attempt
-            && timeout(RESET_TIMEOUT, socket_of(probe).ready(Interest::ERROR))
+            && timeout(RESET_TIMEOUT, probe.inner().ready(Interest::ERROR))
                 .await
                 .is_ok()
         {
-            attempt = self.0.clone().call(uri).await.map(TokioIo::new);
+            attempt = self.tcp.clone().call(uri).await;
         }
-        attempt.is_err_and(|error| is_refusal(&*error))
+        attempt.is_err_and(|error| is_refusal(&error))
     }
 
     /// Whether an endpoint neither takes nor refuses a connection.
@@ -151,8 +163,8 @@ impl Connector {
         let Ok(uri) = uri_at(endpoint, false, PathAndQuery::from_static("/")) else {
             return false;
         };
-        let attempt = self.0.clone().call(uri).await;
-        attempt.is_err_and(|error| !is_refusal(&*error))
+        let attempt = self.tcp.clone().call(uri).await;
+        attempt.is_err_and(|error| !is_refusal(&error))
     }
 }
 
@@ -172,9 +184,9 @@ pub(crate) fn uri_at(endpoint: &str, is_tls: bool, target: PathAndQuery) -> Resu
 }
 
 pub(crate) fn socket_of(stream: &BackendStream) -> &TcpStream {
-    match stream.inner() {
-        MaybeHttpsStream::Http(plain) => plain.inner(),
-        MaybeHttpsStream::Https(tls) => tls.inner().get_ref().0.inner().inner(),
+    match stream {
+        Either::Left(plain) => plain,
+        Either::Right(tls) => tls.get_ref().0.get_ref(),
     }
 }
 

@@ -103,7 +103,7 @@ pub enum ExecError {
 }
 
 /// Wraps a connection to a pod's port as an [`Exec`]. The `Exec` ends when the server closes its side of the
-/// connection.
+/// connection, and with an error if the connection breaks.
 pub fn exec_from_stream(stream: BoxStream) -> Exec {
     let (read, write) = tokio::io::split(stream);
     let command_io = CommandIo {
@@ -112,7 +112,15 @@ pub fn exec_from_stream(stream: BoxStream) -> Exec {
         stderr: None,
         resize: None,
     };
-    command_io.connect_until_eof()
+    command_io.copy_until(None::<std::future::Ready<_>>, ReadError::Breaks)
+}
+
+/// What it means if a command's output cannot be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadError {
+    /// A terminal reports its end as an error.
+    Ends,
+    Breaks,
 }
 
 /// The runtime's side of a running command.
@@ -131,17 +139,18 @@ impl CommandIo {
     /// Copies data between the command and a client until the command exits or the client disconnects. The future
     /// `exit` must wait for the command's exit. Dropping that future earlier must kill the command.
     pub fn connect(self, exit: impl Future<Output = Result<i32, ExecError>> + 'static) -> Exec {
-        self.copy_until(Some(exit))
+        self.copy_until(Some(exit), ReadError::Ends)
     }
 
     /// Copies data in both directions until stdout and stderr reach EOF, or the client disconnects.
     pub fn connect_until_eof(self) -> Exec {
-        self.copy_until(None::<std::future::Ready<_>>)
+        self.copy_until(None::<std::future::Ready<_>>, ReadError::Ends)
     }
 
     fn copy_until(
         self,
         exit: Option<impl Future<Output = Result<i32, ExecError>> + 'static>,
+        read_error: ReadError,
     ) -> Exec {
         let (sender, output) = mpsc::channel(EXEC_PIECES_MAX);
         let (exited_sender, exited_receiver) = watch::channel(false);
@@ -167,7 +176,13 @@ impl CommandIo {
                     exited_sender.send_replace(true);
                     exit_code
                 };
-                let ((), (), exit_code) = tokio::join!(stdout, stderr, wait_for_exit);
+                let (stdout, stderr, exit_code) = tokio::join!(stdout, stderr, wait_for_exit);
+                let exit_code = match stdout.and(stderr) {
+                    Err(error) if read_error == ReadError::Breaks => Err(ExecError::Unreachable(
+                        format!("the pod's port any longer: {error}"),
+                    )),
+                    _ => exit_code,
+                };
                 // An error means that the client has disconnected.
                 let _ = sender.send(ExecOutput::Ended(exit_code)).await;
             };
@@ -242,8 +257,10 @@ async fn forward_output(
     to_event: fn(Bytes) -> ExecOutput,
     sender: mpsc::Sender<ExecOutput>,
     mut has_exited: watch::Receiver<bool>,
-) {
-    let Some(mut output) = output else { return };
+) -> io::Result<()> {
+    let Some(mut output) = output else {
+        return Ok(());
+    };
     let mut buffer = BytesMut::new();
     loop {
         buffer.reserve(PIECE_BYTES_MAX);
@@ -256,16 +273,15 @@ async fn forward_output(
         let read = tokio::select! {
             biased;
             read = limited_output.read_buf(&mut buffer) => read,
-            () = idle_timeout => return,
+            () = idle_timeout => return Ok(()),
         };
-        // A read error counts as EOF, because a terminal reports its end as an error.
-        if !matches!(read, Ok(1..))
+        if read? == 0
             || sender
                 .send(to_event(buffer.split().freeze()))
                 .await
                 .is_err()
         {
-            return;
+            return Ok(());
         }
     }
 }
@@ -273,6 +289,19 @@ async fn forward_output(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[actix::test]
+    async fn a_connection_that_is_reset_ends_with_an_error() {
+        let reset = io::Error::from(io::ErrorKind::ConnectionReset);
+        let pieces = futures::stream::iter([Ok(Bytes::from("half")), Err(reset)]);
+        let stream = tokio::io::join(tokio_util::io::StreamReader::new(pieces), tokio::io::sink());
+        let mut output = exec_from_stream(Box::new(stream)).output;
+        assert!(matches!(output.recv().await, Some(ExecOutput::Stdout(_))));
+        assert!(matches!(
+            output.recv().await,
+            Some(ExecOutput::Ended(Err(_)))
+        ));
+    }
 
     /// Regression test: each client that left unread input behind kept a task and an open file.
     #[actix::test]

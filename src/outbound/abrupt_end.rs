@@ -34,6 +34,11 @@ impl<S> WholeRecords<S> {
         }
     }
 
+    /// The connection itself.
+    pub fn get_ref(&self) -> &S {
+        &self.stream
+    }
+
     fn follow(&mut self, mut bytes: &[u8]) {
         while let Some((byte, rest)) = bytes
             .get(self.missing_body_bytes..)

@@ -12,7 +12,7 @@ use std::io;
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use kagero_api::ports::open_stream_message;
-use kagero_env::exec::{Exec, ExecOutput};
+use kagero_env::exec::{Exec, ExecError, ExecOutput};
 use kagero_env::network::BoxStream;
 use kagero_protocol::streams::{OpenStream, StreamTarget};
 use kagero_resource::Status;
@@ -165,8 +165,11 @@ impl TargetPod {
             let end = loop {
                 match output.recv().await {
                     Some(ExecOutput::Stdout(bytes)) => emit(PortEvent::Data(bytes)).await,
+                    // After an error kubectl forwards no further connection, and PostgreSQL resets each one with TLS.
+                    Some(ExecOutput::Ended(Ok(_) | Err(ExecError::Unreachable(_)))) | None => {
+                        break PortEvent::Ended(None);
+                    }
                     Some(ExecOutput::Ended(Err(error))) => break failed(error.to_string()),
-                    Some(ExecOutput::Ended(Ok(_))) | None => break PortEvent::Ended(None),
                     Some(ExecOutput::Stderr(_)) => {}
                 }
             };

@@ -28,6 +28,10 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    #[expect(
+        clippy::unnecessary_box_returns,
+        reason = "each request moves it out of the pool and back"
+    )]
     pub(super) fn new(stream: BackendStream, endpoint: &str) -> Box<Self> {
         Box::new(Self {
             wire: Wire::new(stream, &[]),

@@ -39,7 +39,7 @@ impl<S: AsyncRead + Unpin> Wire<S> {
         let missing = self.buffer_bytes.saturating_sub(self.input.len());
         self.input.reserve(missing.max(1));
         let count = match ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)) {
-            // Many programs end TLS without announcing it.
+            // Many programs end TLS without announcing it. An end within a backend's record is another error, from `WholeRecords`.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
             count => count?,
         };

@@ -84,3 +84,42 @@ async fn an_address_with_a_state_of_its_own_has_only_its_rules_and_certificates(
         assert_eq!(&start, status);
     }
 }
+
+#[tokio::test]
+async fn an_answer_without_a_length_may_end_after_a_record_but_not_within_one() {
+    // The header of a record of 100 bytes, and one of them.
+    for (last_bytes, is_whole) in [(&[][..], true), (&[23, 3, 3, 0, 100, 0], false)] {
+        let identity = SingleCertAndKey::from(self_signed().unwrap());
+        let provider = Arc::new(kagero_outbound::tls_provider());
+        let config = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(identity));
+        let listener = bind_any_port().await;
+        let route = Route {
+            protocol: Protocol::Https,
+            ..route(&[listener.local_addr().unwrap()])
+        };
+        tokio::spawn(async move {
+            let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+            let mut stream = acceptor.accept(listener.accept().await?.0).await?;
+            assert!(stream.read(&mut [0; 1_000]).await? > 0);
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nhalf").await?;
+            stream.flush().await?;
+            stream.get_mut().0.write_all(last_bytes).await
+        });
+        let proxy = start_proxy(vec![("/", route)]);
+        let mut visitor = TcpStream::connect(proxy.http).await.unwrap();
+        let request = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+        visitor.write_all(request).await.unwrap();
+        let mut response = Vec::new();
+        let has_ended = visitor.read_to_end(&mut response).await.is_ok();
+        let response = String::from_utf8_lossy(&response);
+        assert_eq!(
+            has_ended && response.ends_with("half\r\n0\r\n\r\n"),
+            is_whole,
+            "{response}"
+        );
+    }
+}
