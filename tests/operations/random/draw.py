@@ -15,7 +15,7 @@ OFF_CHANCE = 0.35
 WEIGHTS = {
     "deploy": 4,
     "save": 3,
-    "broken-deploy": 2,
+    "broken-deploy": 3,
     "redeploy": 1,
     "rollback": 4,
     "down": 1,
@@ -23,7 +23,7 @@ WEIGHTS = {
     "delete-namespace": 2,
     "found": 2,
     "grow": 2,
-    "set": 2,
+    "set": 3,
     "add-store": 4,
     "remove": 3,
     "reboot": 2,
@@ -72,9 +72,11 @@ class Month:
             self.try_kind(self.random.choice(("deploy", "save")), cluster)
             self.actions.append(Action("upgrade", {}))
             cluster.updated.clear()
+        if self.random.random() < 0.3:
+            self.try_kind("found", cluster)
 
     def step(self) -> None:
-        cluster = self.random.choices(self.clusters, (3, 1)[: len(self.clusters)])[0]
+        cluster = self.random.choices(self.clusters, (3, 2)[: len(self.clusters)])[0]
         if self.random.random() < 0.4 * cluster.faults:
             cluster.faults = 0
             self.actions.append(Action("mend", {"cluster": cluster.name}))
@@ -128,7 +130,7 @@ class Month:
                 self.add(kind, cluster, machine=machine)
             case "cut":
                 cluster.stopped.append(machine)
-                is_long = cluster.machines > 2 and not self.has_waited_long and self.random.random() < 0.5
+                is_long = cluster.machines > 2 and machine in cluster.projects and not self.has_waited_long
                 self.has_waited_long |= is_long
                 self.add(kind, cluster, machine=machine, wait=LONG_ABSENCE_SECONDS if is_long else pick((0, 15)))
             case "blackout":

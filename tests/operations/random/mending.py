@@ -95,8 +95,8 @@ class Mending:
         results = []
         for machine in cluster.running:
             dead = ["--dead", ",".join(gone)] if gone else []
-            words = ["kagero", "recover", "--yes", "--server", machine.address, "--context", cluster.context, *dead]
-            results.append(self.checks.laptop.run(words, COMMAND_SECONDS))
+            words = ["kagero", "recover", "--yes", "--api", f"{machine.address}:6443", "--context", cluster.context]
+            results.append(self.checks.laptop.run(words + dead, COMMAND_SECONDS))
             if within(LEADER_SECONDS, lambda: self.has_leader(cluster)):
                 return
         raise Finding(5, "no leader after recover", f"{self.checks.status(cluster).result}, after {results[0]}")
