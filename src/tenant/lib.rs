@@ -32,10 +32,17 @@ mod tests;
 mod token;
 mod turns;
 
+use std::rc::Rc;
+
 use clap::{Args, Subcommand};
+use jiff::Timestamp;
 use kagero_apply::{items, text};
+use kagero_client::access::Credentials;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::push::Package;
+use kagero_io::clock::{Clock, SystemClock};
+use kagero_io::entropy::Entropy;
+use kagero_io::network::Network;
 use serde_json::{Map, Value};
 
 pub use self::keeper::Keeper;
@@ -56,12 +63,28 @@ pub const EXAMPLES: &str = "Examples:
   kagero tenant delete ci --forget
   kagero tenant restore shop                     after a deletion by mistake";
 
-/// What the commands need of the program that runs them.
+/// What the commands and the keeper need of the program that runs them. The simulation has its own clock, random numbers
+/// and network.
 pub trait Program {
     /// The program as an image.
     fn package(&self) -> anyhow::Result<Package>;
     /// Checks the content of a member's configuration file.
     fn check_settings(&self, settings: &Map<String, Value>) -> Result<(), String>;
+
+    /// The keeper's time.
+    fn wall_time(&self) -> Timestamp {
+        SystemClock::new().wall_time()
+    }
+
+    /// What the keeper makes secrets of.
+    fn entropy(&self) -> Entropy {
+        Entropy::from_system()
+    }
+
+    /// The keeper's way to the tenant's member at `server`.
+    fn network(&self, credentials: &Credentials, server: &str) -> anyhow::Result<Rc<dyn Network>> {
+        credentials.network(server)
+    }
 }
 
 /// The arguments of `kagero tenant`.

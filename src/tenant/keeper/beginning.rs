@@ -1,7 +1,6 @@
 //! Begins a rollout when a Tenant asks for something else than the tenant is. Until then, no member is touched.
 
 use anyhow::{Context, anyhow, ensure};
-use kagero_io::entropy::Entropy;
 use kagero_records::tenants::{Phase, Spec};
 use kagero_trust::ClusterSecret;
 use serde_json::json;
@@ -95,7 +94,7 @@ impl Tending<'_> {
             "awaitSecret: the Secret {}/{SECRET} does not exist yet",
             name.namespace()
         );
-        let text = ClusterSecret::generate(Entropy::from_system().bytes()) + "\n";
+        let text = ClusterSecret::generate(self.program.entropy().bytes()) + "\n";
         self.own
             .create(
                 SECRETS,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use kagero_io::clock::{Clock, SystemClock};
 use kagero_records::tenants::{Phase, TenantObject};
 use kagero_resource::kept_tenants::Marker;
 use kagero_resource::{PatchType, Verb};
@@ -46,7 +45,7 @@ impl Tending<'_> {
     }
 
     async fn read_life(&self) -> anyhow::Result<Life> {
-        let (name, now) = (&self.name, SystemClock::new().wall_time());
+        let (name, now) = (&self.name, self.program.wall_time());
         let object = self.cluster.get(TENANTS, name.as_str()).await?;
         let namespace = self.cluster.get(NAMESPACES, &name.namespace()).await?;
         let mut shelf = Shelf::read(self.cluster.api, name).await?;

@@ -14,12 +14,12 @@ use kagero_records::problems;
 use kagero_records::tenants::Health;
 use tokio::time::Instant;
 
-use crate::health;
 use crate::network::{API, Ports};
 use crate::objects::Objects;
 use crate::pods::Pods;
 use crate::record::{Name, Record, fingerprints};
 use crate::template::{MEMBERS_MAX, member_name};
+use crate::{Program, health};
 
 /// Enough for a member on a busy host.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,8 +28,8 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Far less than they are valid.
 const CREDENTIALS_AGE_MAX: Duration = Duration::from_secs(3_600);
 
-#[derive(Default)]
-pub(super) struct Inquiry {
+pub(super) struct Inquiry<'a> {
+    program: &'a dyn Program,
     /// With the fingerprints of their secrets, and their time.
     credentials: Option<(Credentials, Vec<String>, Instant)>,
     /// The node port of each running member, on its own machine.
@@ -40,7 +40,17 @@ pub(super) struct Inquiry {
     pub accepted: Vec<String>,
 }
 
-impl Inquiry {
+impl<'a> Inquiry<'a> {
+    pub fn new(program: &'a dyn Program) -> Self {
+        Self {
+            program,
+            credentials: None,
+            servers: Vec::new(),
+            failures: Cell::new(0),
+            accepted: Vec::new(),
+        }
+    }
+
     /// Finds out where the members are now.
     pub async fn find(
         &mut self,
@@ -89,7 +99,8 @@ impl Inquiry {
             .as_ref()
             .zip(server)
             .context("no member runs")?;
-        Ok(Client::new(credentials.network(server)?, server.as_str()).with_timeout(ANSWER_TIMEOUT))
+        let network = self.program.network(credentials, server)?;
+        Ok(Client::new(network, server.as_str()).with_timeout(ANSWER_TIMEOUT))
     }
 
     fn turn(&self) {

@@ -452,7 +452,7 @@ impl Tending<'_> {
             self.set_security_level(seen, seen.spec.nested > 0, true)
                 .await?;
         }
-        let proof = run.next_proof();
+        let proof = run.next_proof(self.program.wall_time());
         // Until the cleaning is done, a new leader must find the revision open.
         for applied in [String::new(), rollout.wish.revision.clone()] {
             let is_last = !applied.is_empty();

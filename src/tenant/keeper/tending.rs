@@ -15,7 +15,6 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kagero_apply::Api;
-use kagero_io::clock::{Clock, SystemClock};
 use kagero_records::tenants::conditions::{INTACT, READY};
 use kagero_records::tenants::{ATTEMPT, Phase, Spec, State, TenantStatus};
 use kagero_resource::request::time::whole_second;
@@ -48,7 +47,7 @@ pub(super) struct Tending<'a> {
     pub own: Objects<'a>,
     pub board: &'a Board,
     pub program: &'a dyn Program,
-    pub inquiry: Inquiry,
+    pub inquiry: Inquiry<'a>,
     pub memory: Memory,
     pub exact: Exact,
     /// When the replacement of a lost member has last failed, and why.
@@ -94,7 +93,7 @@ impl<'a> Tending<'a> {
             name,
             board,
             program,
-            inquiry: Inquiry::default(),
+            inquiry: Inquiry::new(program),
             memory: Memory::default(),
             exact: Exact::default(),
             failed_replacement: None,
@@ -365,7 +364,7 @@ impl<'a> Tending<'a> {
         if status.phase != Some(Phase::Changing) {
             status.step.clear();
         }
-        let now = whole_second(SystemClock::new().wall_time());
+        let now = whole_second(self.program.wall_time());
         status.conditions = conditions(status, &seen.damage, now);
         self.board.post(self.name.as_str(), Some(&*status));
         let former: TenantStatus =

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::Context;
 use jiff::Timestamp;
 use kagero_client::duration;
-use kagero_io::clock::{Clock, SystemClock};
 use kagero_records::tenants::Phase;
 use tokio::time::Instant;
 
@@ -23,10 +22,6 @@ use crate::turns::failed::Failed;
 
 /// A new leader proves nothing for so long, because the machines may not have told it of a crash yet.
 const NEWS_TIME: Duration = Duration::from_secs(10);
-
-fn now() -> Timestamp {
-    SystemClock::new().wall_time()
-}
 
 impl Seen {
     fn proof(&self) -> Option<&Proof> {
@@ -57,12 +52,12 @@ impl Seen {
 
 impl Run {
     /// The trial that goes on when the rollout has succeeded.
-    pub(super) fn next_proof(&self) -> Option<Proof> {
+    pub(super) fn next_proof(&self, now: Timestamp) -> Option<Proof> {
         if self.tenant.record.image == self.rollout.wanted.image {
             return self.keeping.proof.clone();
         }
         let mut proof = self.rollout.proof.clone()?;
-        proof.since = Some(now());
+        proof.since = Some(now);
         Some(proof)
     }
 
@@ -94,7 +89,13 @@ impl Tending<'_> {
             };
             let pods = Pods::read(&objects).await?;
             if proof::are_with(image, &record.members)
-                && proof::have_lasted(length, now(), &record.members, &pods, &seen.host)
+                && proof::have_lasted(
+                    length,
+                    self.program.wall_time(),
+                    &record.members,
+                    &pods,
+                    &seen.host,
+                )
             {
                 return Ok(true);
             }
@@ -151,7 +152,7 @@ impl Tending<'_> {
             image: image.to_owned(),
             tenant: self.name.to_string(),
             cause: cause.trim_end_matches('.').to_owned(),
-            time: now(),
+            time: self.program.wall_time(),
         };
         failed.store(self.cluster.api).await?;
         self.board.wake_all();
@@ -178,7 +179,7 @@ impl Tending<'_> {
             return self.take_back(seen, proof, failure).await;
         }
         let length = proof::length(&seen.spec);
-        let is_due = proof.is_due(length, now(), members, &seen.pods, &host)
+        let is_due = proof.is_due(length, self.program.wall_time(), members, &seen.pods, &host)
             && self.board.age() >= NEWS_TIME;
         let mut is_proven = false;
         if !is_due {
