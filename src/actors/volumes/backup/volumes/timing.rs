@@ -160,7 +160,10 @@ impl Uploader {
                     .keys()
                     .any(|it| it.uid == target.uid() && Some(it) > found.as_ref()),
             };
-            if has_lost_one {
+            // An earlier process, folder or node has failed, and nobody else would try again.
+            let has_inherited_failure =
+                before.is_none() && target.folder.is_some() && record.failure.is_some();
+            if has_lost_one || has_inherited_failure {
                 return Ok(Some(Cause::Due));
             }
             if found != known {
