@@ -36,6 +36,9 @@ erased only when all copies are compared and in use, and the cluster can spare i
 
 Exit codes: 0 removed, 1 refused or failed, 2 bad usage.";
 
+/// The patch with which a released volume goes, and its folder too.
+const ERASE_FOLDER: &str = r#"{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}"#;
+
 /// Arguments of `kagero remove`.
 #[derive(Args, Debug)]
 pub struct RemoveArgs {
@@ -177,6 +180,12 @@ impl RemoveArgs {
                 "Only the volume of a bound claim of the provisioner rancher.io/local-path can move, unless it is changing \
                  its folder (`kubectl get pv` shows them). Delete them first",
             )?;
+            let remedy = format!(
+                "No claim uses these folders, so they cannot move. Copy what you need, and erase them with `kubectl patch pv \
+                 {} -p '{ERASE_FOLDER}'`",
+                holdings.unclaimed.join(" ")
+            );
+            self.refuse_for(&holdings.unclaimed, &remedy)?;
             let mut mover = Mover {
                 client,
                 node: name,

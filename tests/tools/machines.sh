@@ -193,10 +193,8 @@ first_process() {
   ip link set eth0 up
   ip route add default via 10.0.0.254
   until [[ -f "$machine/off" ]]; do
-    while [[ -f "$machine/disabled" ]]; do
-      echo none >"$machine/pid"
-      sleep 0.1
-    done
+    [[ ! -f "$machine/disabled" ]] || echo none >"$machine/pid"
+    while [[ -f "$machine/disabled" ]]; do sleep 0.1; done
     run_node &
     echo $! >"$machine/pid"
     wait $! || echo "the node ended with code $?"

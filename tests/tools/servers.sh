@@ -59,7 +59,7 @@ cat >"$files/bin/systemctl" <<'END'
 # The unit has `Type=notify`: it has started once the node listens, here at the port 6443.
 await_start() {
   for _ in $(seq 300); do
-    [ "$(cat "$machine/pid")" != "$1" ] && grep -q ':192B 00000000:0000 0A' /proc/net/tcp && return
+    [ -s "$machine/pid" ] && [ "$(cat "$machine/pid")" != "$1" ] && grep -q ':192B 00000000:0000 0A' /proc/net/tcp && return
     sleep 0.2
   done
   echo "Job for kagero.service failed because a timeout was exceeded." >&2

@@ -38,6 +38,8 @@ pub struct Holdings<'a> {
     pub moves: Vec<(&'a PersistentVolumeClaim, Move, Stage)>,
     /// Those that end with their pods, or are being deleted.
     pub ending: Vec<String>,
+    /// The names of the PersistentVolumes of folders that no claim uses, such as found ones.
+    pub unclaimed: Vec<String>,
     /// All others.
     pub fixed: Vec<String>,
 }
@@ -48,7 +50,8 @@ impl Holdings<'_> {
         let unfinished = self.moves.iter().filter(|it| it.2 != Stage::Arrived);
         let claims = (self.movable.iter().map(|it| it.0)).chain(unfinished.map(|it| it.0));
         let claims = claims.map(|it| key(it).join("/"));
-        claims.chain(self.fixed.iter().cloned()).collect()
+        let others = self.fixed.iter().chain(&self.unclaimed);
+        claims.chain(others.cloned()).collect()
     }
 }
 
@@ -103,6 +106,7 @@ impl Inventory {
             let policy = volume.spec.as_ref();
             let policy = policy.and_then(|it| it.persistent_volume_reclaim_policy.as_deref());
             let is_deleted_with_claim = policy == Some("Delete") && folder_node(volume).is_some();
+            let name = volume.metadata.name.clone().unwrap_or_default();
             match self.claims.iter().find(|it| is_volume_of(volume, it)) {
                 Some(claim) if is_deleted_with_claim && is_ending(claim) => {
                     holdings.ending.push(describe(volume));
@@ -111,7 +115,10 @@ impl Inventory {
                 Some(claim) if self.can_move(claim, volume) => {
                     holdings.movable.push((claim, volume));
                 }
-                _ => holdings.fixed.push(describe(volume)),
+                Some(_) => holdings.fixed.push(describe(volume)),
+                // The claim that it names may live on, with another volume.
+                None if folder_node(volume).is_some() => holdings.unclaimed.push(name),
+                None => holdings.fixed.push(name),
             }
         }
         holdings
@@ -288,7 +295,7 @@ mod tests {
     fn a_volume_is_at_stake_until_its_claim_has_the_copy() {
         let mut all = inventory();
         all.claims.truncate(1);
-        assert_eq!(all.holdings("n1").fixed, ["pvc-b", "pvc-c"]);
+        assert_eq!(all.holdings("n1").unclaimed, ["pvc-b", "pvc-c"]);
         let mut volume = all.volumes.drain(..).next().unwrap();
         let order = Move::new(&all.claims[0], &volume, "n2", 500).unwrap();
         assert_eq!(order.to_folder, "pvc-a_x_a_901", "the clock is behind");

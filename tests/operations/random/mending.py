@@ -14,6 +14,7 @@ from checks import Checks, Problem, Status, message_of
 from laptop import Result, log, within
 from model import Cluster, Finding, Power, Risk
 
+BAD_USAGE = 2
 # After so long, the user presses Ctrl-C although nothing is wrong.
 COMMAND_SECONDS = 200
 # A cluster that can have a leader has one by then: a restore of the state begins within 30 s.
@@ -127,7 +128,10 @@ class Mending:
 
     def take(self, cluster: Cluster, command: str, folder: Path | None = None) -> Result:
         self.checks.laptop.use_context(cluster)
-        return self.checks.laptop.run(shlex.split(command), COMMAND_SECONDS, folder)
+        result = self.checks.laptop.run(shlex.split(command), COMMAND_SECONDS, folder)
+        if result.code == BAD_USAGE:
+            self.checks.report(Finding(5, f"bad usage: {' '.join(command.split()[:3])}", str(result)))
+        return result
 
     def settle(self, cluster: Cluster) -> None:
         """Takes the remedies of the listed problems, until the list is empty and all is well, or the time is over."""
