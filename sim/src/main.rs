@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
-use commands::{bench_core, core, list, measure, repeat, run};
+use commands::{bench_core, core, explore, list, measure, repeat, run};
 use sim::chaos::ChaosArgs;
 use sim::mutants::MutantsArgs;
 
@@ -24,7 +24,10 @@ Examples:
   sim run --scenario leader_lost --seed 301 --seeds 50 seeds 301 to 350
   sim run --scenario partition --seed 7 -v             one seed, its trace on stdout
   sim run --scenario partition --seed 7 --trace t.txt  the same into a file
-  sim run --scenario spot_storm --seed 7 --minimise    if it fails, shows the fewest faults that make it fail
+  sim run --scenario spot_storm --seed 7 --minimise    if it fails, shows the fewest actions that make it fail
+  sim run --scenario mixed --seed 7 --html run.html    one run as a page, with a timeline for each machine
+  sim run --scenario mixed --actions 'run-job; notice'  plays these steps in place of those of the seed
+  sim explore --minutes 30                             fresh seeds; shrinks what fails, and lists the rare branches
   sim repeat --scenario spot_storm --seeds 20          runs each seed twice; shows where the two traces first differ
   sim measure --scenario leader_lost --seeds 100       failover, redundancy, recovery: p50, p99, max (--json)
   sim core --runs 100000                               consensus core and store alone, many short runs
@@ -49,6 +52,8 @@ enum Command {
     /// Run scenarios with many seeds; a failure prints the one command that repeats it.
     #[command(after_help = EXAMPLES)]
     Run(run::RunArgs),
+    /// Play fresh seeds for some time, shrink what fails, and list the rare branches that were reached.
+    Explore(explore::ExploreArgs),
     /// List the scenarios.
     List,
     /// Run each seed in two processes and compare the traces byte for byte.
@@ -72,6 +77,7 @@ fn main() -> Result<ExitCode> {
             }
             run::run(&args)?
         }
+        Command::Explore(args) => explore::explore(&args)?,
         Command::Repeat(args) => repeat::repeat(&args)?,
         Command::Measure(args) => measure::measure(&args)?,
         Command::Core(args) => core::run(&args)?,

@@ -4,6 +4,8 @@
 //! `World` cannot stop or start a host; only the code that owns the turmoil simulation can. So scenarios ask for a
 //! fault with [`World::ask_driver`], and the driver (`run/driver.rs`) injects the fault.
 
+pub mod actions;
+mod dice;
 pub mod edges;
 pub mod faults;
 mod fleet;
@@ -33,7 +35,10 @@ use crate::history::History;
 use crate::history::applied::AppliedHistory;
 use crate::measure::coverage::{Coverage, EventCounter};
 use crate::measure::meter::Meter;
+use crate::measure::timeline::{MachineState, Timeline};
 use crate::measure::trace::Trace;
+use crate::world::actions::Script;
+pub use crate::world::dice::Dice;
 use crate::world::edges::{Bucket, CutLinks, SimCloud, SimNetwork, credentials};
 pub use crate::world::faults::action::DriverAction;
 pub use crate::world::fleet::{TWINS_NUMBER, VolumeEvent};
@@ -80,6 +85,9 @@ struct Inner {
     phone: edges::Phone,
     requested_actions: RefCell<Vec<DriverAction>>,
     rng: RefCell<StdRng>,
+    script: RefCell<Script>,
+    timeline: RefCell<Timeline>,
+    forge: edges::Forge,
     trace: Trace,
     waiting_for: RefCell<String>,
     first_violation: RefCell<Option<String>>,
@@ -137,6 +145,9 @@ impl World {
             phone: edges::Phone::default(),
             requested_actions: RefCell::default(),
             rng: RefCell::new(StdRng::seed_from_u64(plan.seed ^ SCENARIO_SEED_SALT)),
+            script: RefCell::new(Script::new(plan.steps.clone())),
+            timeline: RefCell::default(),
+            forge: edges::Forge::default(),
             trace: trace.clone(),
             waiting_for: RefCell::default(),
             first_violation: RefCell::default(),
@@ -181,7 +192,7 @@ impl World {
         self.inner.requested_actions.take()
     }
 
-    /// Draws a number from the scenario's own random generator.
+    /// Draws a number for timing, or for a client. What the scenario does is decided by [`Dice`].
     pub fn random_range(&self, range: std::ops::RangeInclusive<u64>) -> u64 {
         self.inner.rng.borrow_mut().random_range(range)
     }
@@ -355,6 +366,16 @@ impl World {
         &self.inner.disks
     }
 
+    /// The repository that the cluster may follow.
+    pub fn forge(&self) -> &edges::Forge {
+        &self.inner.forge
+    }
+
+    /// What each machine did. It is empty unless the run has a trace.
+    pub(crate) fn timeline(&self) -> std::cell::RefMut<'_, Timeline> {
+        self.inner.timeline.borrow_mut()
+    }
+
     /// The receiver of the messages about problems.
     pub fn phone(&self) -> &edges::Phone {
         &self.inner.phone
@@ -418,6 +439,9 @@ impl World {
     /// Records that a fault began or ended. The time after the last fault is called the quiet period.
     pub(crate) fn record_fault(&self, now: Duration, fault: &DriverAction) {
         self.inner.quiet_period.borrow_mut().on_fault(now, fault);
+        if self.inner.trace.is_recording() {
+            self.timeline().add_fault(now, fault);
+        }
     }
 
     /// Records that the cluster has all its members.
@@ -434,7 +458,7 @@ impl World {
         self.inner.quiet_period.borrow()
     }
 
-    /// Updates the role, term and indexes that the trace prints in each line of a node.
+    /// Updates the role, term and indexes that the trace prints in each line of a node, and the timeline.
     pub(crate) fn update_trace_columns(&self) {
         let trace = &self.inner.trace;
         if !trace.is_recording() {
@@ -449,6 +473,9 @@ impl World {
                 Some((soft_state, process.metrics.commit_and_applied_index()))
             });
             trace.set_columns(name, soft_state);
+            let pods = self.machine(name).running_pods();
+            let state = MachineState::of(process.is_some(), soft_state, pods);
+            self.timeline().observe(self.elapsed(), name, state);
         }
     }
 

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use kagero_apply::text;
 use kagero_raft::Term;
+use kagero_resource::cache::SERVICE_NAME_LABEL;
 use kagero_store::View;
 use serde_json::Value;
 
@@ -97,7 +99,10 @@ impl ServiceChecker {
                 continue;
             }
             let endpoints = machine.endpoints();
-            let stale = endpoints.iter().filter(|pod| !running_pods.contains(*pod));
+            let is_stale = |pod: &&IpAddr| {
+                !running_pods.contains(*pod) && !is_published_anyway(&leader.view, **pod)
+            };
+            let stale = endpoints.iter().filter(is_stale);
             let can_reach =
                 |pod: &&IpAddr| endpoints.contains(pod) && has_route(world, node, **pod);
             let missing = expected_pods.iter().filter(|pod| !can_reach(pod));
@@ -153,6 +158,36 @@ pub fn has_route(world: &World, node: &str, pod: IpAddr) -> bool {
         name == node || world.machine(node).route_to(pod) == world.plan().address(name)
     };
     world.machines().filter(has_pod).any(has_route_to)
+}
+
+/// Whether a Service with `publishNotReadyAddresses` lists this pod. It does so until the pod is deleted, as in Kubernetes.
+fn is_published_anyway(view: &View, pod: IpAddr) -> bool {
+    let decode = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
+    view.range("endpointslices.discovery.k8s.io/")
+        .any(|(_, record)| {
+            let slice = decode(&record.value);
+            let (meta, mut endpoints) = (
+                &slice["metadata"],
+                slice["endpoints"].as_array().into_iter().flatten(),
+            );
+            let key = format!(
+                "services/{}/{}",
+                text(&meta["namespace"]),
+                text(&meta["labels"][SERVICE_NAME_LABEL])
+            );
+            let exists = |it: &Value| {
+                let stored = view.get(&format!(
+                    "pods/{}/{}",
+                    text(&meta["namespace"]),
+                    text(&it["targetRef"]["name"])
+                ));
+                stored.is_some_and(|it| decode(&it.value)["status"]["podIP"] == pod.to_string())
+            };
+            endpoints.any(|it| it["addresses"][0] == pod.to_string() && exists(it))
+                && view
+                    .get(&key)
+                    .is_some_and(|it| decode(&it.value)["spec"]["publishNotReadyAddresses"] == true)
+        })
 }
 
 /// The addresses of all ready pods behind Services.

@@ -78,7 +78,7 @@ fn measure_scenario(
     let job_for_seed = |seed| Job {
         scenario,
         seed,
-        schedule: None,
+        actions: None,
         measures_outages: true,
     };
     let jobs: Vec<Job<'_>> = seeds.map(job_for_seed).collect();
@@ -87,24 +87,28 @@ fn measure_scenario(
         figures: Figures::default(),
         failed_seeds: Vec::new(),
     };
-    play_all(&jobs, parallel_jobs(args.jobs), |job, run_result| {
-        if let Some(bar) = bar {
-            bar.set_message(scenario.name);
-            bar.inc(1);
-        }
-        if let Some(failure) = &run_result.failure {
-            let (name, seed) = (scenario.name, job.seed);
-            eprintln!("{name} {seed} FAILED: {failure}");
-            eprintln!(
-                "repeat it with: cargo run --profile sim -p sim -- measure --scenario {name} --seed {seed} --seeds 1"
-            );
-            result.failed_seeds.push(seed);
-        } else {
-            result.figures.merge(&run_result.figures);
-        }
-        // Continue with the next run, even after a failure.
-        true
-    });
+    play_all(
+        jobs.into_iter(),
+        parallel_jobs(args.jobs),
+        |job, run_result| {
+            if let Some(bar) = bar {
+                bar.set_message(scenario.name);
+                bar.inc(1);
+            }
+            if let Some(failure) = &run_result.failure {
+                let (name, seed) = (scenario.name, job.seed);
+                eprintln!("{name} {seed} FAILED: {failure}");
+                eprintln!(
+                    "repeat it with: cargo run --profile sim -p sim -- measure --scenario {name} --seed {seed} --seeds 1"
+                );
+                result.failed_seeds.push(seed);
+            } else {
+                result.figures.merge(&run_result.figures);
+            }
+            // Continue with the next run, even after a failure.
+            true
+        },
+    );
     result
 }
 

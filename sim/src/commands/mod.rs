@@ -2,6 +2,8 @@
 
 pub mod bench_core;
 pub mod core;
+pub mod explore;
+mod failures;
 pub mod measure;
 pub mod repeat;
 pub mod run;

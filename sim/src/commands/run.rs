@@ -6,18 +6,18 @@ use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use indicatif::ProgressBar;
 use sim::measure::availability;
 use sim::measure::coverage::Coverage;
 use sim::measure::summary::{Summary, wall_clock_now};
 use sim::run::batch::{Job, play_all};
-use sim::run::minimise::minimise;
 use sim::run::play::{RunResult, play_with, repeat_command};
 use sim::run::scenarios::{ALL, FULL_COVERAGE_SEEDS_MIN, Scenario};
-use sim::world::faults::Schedule;
+use sim::world::actions::Actions;
 
+use super::failures::{actions_option, shrink, trace_failure, write_file, write_page};
 use super::{TAIL_LINES, parallel_jobs, parse_scenario, progress_bar};
 
 /// A batch is all runs of one `sim run`. If a batch has more than [`LISTED_RUNS_MAX`] runs and no progress bar, it
@@ -29,8 +29,6 @@ const LISTED_RUNS_MAX: usize = 50;
 const FAILURES_MAX: usize = 10;
 /// Makes [`play_with`] record a trace.
 const WITH_TRACE: bool = true;
-/// Makes [`play_with`] record no trace, which is faster.
-const WITHOUT_TRACE: bool = false;
 
 /// Arguments of `sim run`.
 #[derive(Args)]
@@ -47,12 +45,18 @@ pub struct RunArgs {
     /// Number of parallel runs. Default: one per processor.
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
-    /// Faults that replace those drawn from the seed: `12340 lose leader 8200 single; …` (see --minimise).
-    #[arg(long, value_name = "FAULTS")]
-    schedule: Option<Schedule>,
-    /// Shrink the schedule of the first failed run to the faults that it needs to fail.
+    /// Actions that replace those drawn from the seed: `reboot on=n2; 12340 lose leader 8200 single`, or `@FILE`.
+    #[arg(long, alias = "schedule", value_name = "LIST", value_parser = parse_actions)]
+    actions: Option<Actions>,
+    /// Print the actions of each run.
+    #[arg(long)]
+    print_actions: bool,
+    /// Shrink the actions of the first failed run to those that it needs to fail.
     #[arg(long)]
     minimise: bool,
+    /// Write the same run as --trace as an HTML page, with a timeline for each machine.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
     /// Write the trace of the first failed run to this file; if none fails, that of the last seed.
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
@@ -85,21 +89,24 @@ impl RunArgs {
 
     /// Checks combinations of options, which the parsers of single options cannot check.
     pub fn check(&self) -> Result<(), String> {
-        if self.schedule.is_some() {
+        if self
+            .actions
+            .as_ref()
+            .is_some_and(|it| !it.schedule.is_empty())
+        {
             // The schedule (the list of random faults) is empty if a scenario injects only fixed faults.
             let has_fixed_faults =
                 |scenario: &&Scenario| scenario.plan(self.seed).schedule.is_empty();
             if let Some(scenario) = self.scenarios().into_iter().find(has_fixed_faults) {
                 return Err(format!(
-                    "--schedule: {} injects fixed faults; only scenarios with random faults accept a schedule",
+                    "--actions: {} has no storm, so it takes steps, and no timed faults",
                     scenario.name
                 ));
             }
         }
-        if let Some(path) = &self.trace {
+        for path in self.trace.iter().chain(&self.html) {
             let created = std::fs::File::create(path);
-            created
-                .map_err(|error| format!("--trace: cannot write {}: {error}", path.display()))?;
+            created.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         }
         Ok(())
     }
@@ -108,7 +115,7 @@ impl RunArgs {
 /// Runs the chosen scenarios; returns whether all runs passed.
 pub fn run(args: &RunArgs) -> Result<bool> {
     let scenarios = args.scenarios();
-    let schedule = args.schedule.as_ref();
+    let actions = args.actions.as_ref();
     let seeds = args.seed..args.seed.saturating_add(args.seeds);
     let jobs: Vec<Job<'_>> = scenarios
         .iter()
@@ -116,7 +123,7 @@ pub fn run(args: &RunArgs) -> Result<bool> {
             seeds.clone().map(|seed| Job {
                 scenario,
                 seed,
-                schedule,
+                actions,
                 measures_outages: false,
             })
         })
@@ -130,12 +137,19 @@ pub fn run(args: &RunArgs) -> Result<bool> {
         .map(|(scenario, seed, _)| (*scenario, *seed));
     if let Some((scenario, seed)) = first_failed {
         explain_failure(args, scenario, seed)?;
-    } else if let (Some(_), Some((scenario, seed))) = (&args.trace, last_run) {
-        write_trace(args, &play_with(scenario, seed, schedule, WITH_TRACE))?;
+    } else if let Some((scenario, seed)) =
+        last_run.filter(|_| args.trace.is_some() || args.html.is_some())
+    {
+        write_files(
+            args,
+            scenario,
+            seed,
+            &play_with(scenario, seed, actions, WITH_TRACE),
+        )?;
     }
     print_summary(args, &scenarios, &totals)?;
-    // With `--schedule`, a scenario's required coverage counters may stay at zero.
-    if args.schedule.is_none() && args.seeds >= FULL_COVERAGE_SEEDS_MIN {
+    // With `--actions`, a scenario's required coverage counters may stay at zero.
+    if args.actions.is_none() && args.seeds >= FULL_COVERAGE_SEEDS_MIN {
         has_passed &= check_coverage(args, &scenarios, &totals);
     }
     Ok(has_passed)
@@ -167,13 +181,18 @@ fn play_and_report(args: &RunArgs, jobs: &[Job<'_>]) -> Result<Totals> {
     let began = wall_clock_now();
     let mut totals = Totals::default();
     let mut print_error = None;
-    play_all(jobs, parallel_jobs(args.jobs), |job, run_result| {
-        totals.add(job, &run_result);
-        let result = print_run_result(args, job, &run_result, jobs.len(), &totals, bar.as_ref());
-        print_error = result.err();
-        // The batch continues while this is true.
-        print_error.is_none() && totals.failed.len() < FAILURES_MAX
-    });
+    play_all(
+        jobs.iter().copied(),
+        parallel_jobs(args.jobs),
+        |job, run_result| {
+            totals.add(job, &run_result);
+            let result =
+                print_run_result(args, job, &run_result, jobs.len(), &totals, bar.as_ref());
+            print_error = result.err();
+            // The batch continues while this is true.
+            print_error.is_none() && totals.failed.len() < FAILURES_MAX
+        },
+    );
     if let Some(bar) = bar {
         bar.finish_and_clear();
     }
@@ -240,7 +259,7 @@ fn print_run_result(
     );
     let mut text = Vec::new();
     if args.verbose {
-        let traced_run = play_with(job.scenario, seed, job.schedule, WITH_TRACE);
+        let traced_run = play_with(job.scenario, seed, job.actions, WITH_TRACE);
         for line in &traced_run.lines {
             writeln!(text, "{line}")?;
         }
@@ -254,13 +273,24 @@ fn print_run_result(
             text,
             "repeat it with: {}{}",
             repeat_command(job.scenario, seed),
-            schedule_option(job.schedule)
+            actions_option(job.actions)
         )?;
     } else if total_runs <= LISTED_RUNS_MAX && bar.is_none() {
         writeln!(
             text,
             "{name} {seed}: held ({simulated:.1} s in {real:.2} s)"
         )?;
+    }
+    if args.print_actions {
+        writeln!(text, "{name} {seed}: actions: {}", run_result.actions)?;
+    }
+    for (what, list) in [
+        ("impossible", &run_result.skipped),
+        ("not used", &run_result.unused),
+    ] {
+        if !list.is_empty() && run_result.failure.is_none() {
+            writeln!(text, "{name} {seed}: {what}: {}", list.join("; "))?;
+        }
     }
     let text = String::from_utf8(text).context("the report is not UTF-8")?;
     if let Some(bar) = bar {
@@ -283,58 +313,44 @@ fn print_run_result(
     Ok(())
 }
 
-fn schedule_option(schedule: Option<&Schedule>) -> String {
-    schedule.map_or_else(String::new, |schedule| format!(" --schedule '{schedule}'"))
+fn parse_actions(text: &str) -> Result<Actions> {
+    let Some(path) = text.strip_prefix('@') else {
+        return Ok(text.parse()?);
+    };
+    let text =
+        std::fs::read_to_string(path).map_err(|error| anyhow!("cannot read {path}: {error}"))?;
+    Ok(text.parse()?)
 }
 
-/// Runs a failed seed again with a trace, prints the trace's end, and shrinks the schedule if requested.
+/// Runs a failed seed again with a trace, prints the trace's end, and shrinks the actions if requested.
 fn explain_failure(args: &RunArgs, scenario: &'static Scenario, seed: u64) -> Result<()> {
-    let schedule = args.schedule.as_ref();
-    let traced_run = play_with(scenario, seed, schedule, WITH_TRACE);
-    ensure!(
-        traced_run.failure.is_some(),
-        "{} {seed} failed, and does not when it is traced: the simulation is not deterministic",
-        scenario.name
-    );
-    write_trace(args, &traced_run)?;
+    let mut run = trace_failure(scenario, seed, args.actions.as_ref())?;
     if !args.verbose {
-        for line in &traced_run.lines[traced_run.lines.len().saturating_sub(TAIL_LINES)..] {
+        for line in &run.lines[run.lines.len().saturating_sub(TAIL_LINES)..] {
             println!("{line}");
         }
     }
-    if !args.minimise {
-        return Ok(());
-    }
-    let full_schedule = schedule.map_or_else(|| scenario.plan(seed).schedule, Clone::clone);
-    let mut tries = 0_u64;
-    let smallest_schedule = minimise(&full_schedule, |smaller_schedule| {
-        tries += 1;
-        let fails = play_with(scenario, seed, Some(smaller_schedule), WITHOUT_TRACE)
-            .failure
-            .is_some();
-        eprintln!(
-            "try {tries}: {} faults, {}",
-            smaller_schedule.len(),
-            if fails { "fails" } else { "holds" }
+    if args.minimise {
+        let count = run.actions.len();
+        run = shrink(scenario, seed, &run.actions, |list, fails| {
+            eprintln!(
+                "{} actions: {}",
+                list.len(),
+                if fails { "fails" } else { "holds" }
+            );
+        })?;
+        println!("{} of {count} actions are needed:", run.actions.len());
+        for line in run.actions.lines() {
+            println!("  {line}");
+        }
+        println!("with them: {}", run.failure.as_deref().unwrap_or_default());
+        println!(
+            "repeat it with: {}{}",
+            repeat_command(scenario, seed),
+            actions_option(Some(&run.actions))
         );
-        fails
-    });
-    let failure = play_with(scenario, seed, Some(&smallest_schedule), WITHOUT_TRACE).failure;
-    println!(
-        "{} of {} faults are needed:",
-        smallest_schedule.len(),
-        full_schedule.len()
-    );
-    for fault in smallest_schedule.faults() {
-        println!("  {fault}");
     }
-    println!("with them: {}", failure.unwrap_or_default());
-    println!(
-        "repeat it with: {}{}",
-        repeat_command(scenario, seed),
-        schedule_option(Some(&smallest_schedule))
-    );
-    Ok(())
+    write_files(args, scenario, seed, &run)
 }
 
 /// Prints the coverage of all runs and, if there are several scenarios, the faults of each. The last line is the
@@ -385,11 +401,12 @@ fn fault_summary(scenario: &Scenario, totals: &Totals) -> String {
     format!("{}: {total} faults: {by_kind}", scenario.name)
 }
 
-fn write_trace(args: &RunArgs, run_result: &RunResult) -> Result<()> {
-    let Some(path) = &args.trace else {
-        return Ok(());
-    };
-    let mut text = run_result.lines.join("\n");
-    text.push('\n');
-    std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+fn write_files(args: &RunArgs, scenario: &Scenario, seed: u64, run: &RunResult) -> Result<()> {
+    if let Some(path) = &args.trace {
+        write_file(path, &(run.lines.join("\n") + "\n"))?;
+    }
+    match &args.html {
+        Some(path) => write_page(path, scenario, seed, run),
+        None => Ok(()),
+    }
 }

@@ -5,5 +5,7 @@ pub mod availability;
 pub mod coverage;
 pub mod figures;
 pub(crate) mod meter;
+pub mod page;
 pub mod summary;
+pub mod timeline;
 pub mod trace;

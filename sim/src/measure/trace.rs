@@ -77,15 +77,7 @@ impl Trace {
                 recording.columns.remove(host);
                 return;
             };
-            let role = match soft_state.role {
-                Role::Leader => "leader",
-                Role::Candidate => "candidate",
-                Role::PreCandidate => "pre-cand",
-                Role::Follower if soft_state.configuration.learners.contains(&soft_state.id) => {
-                    "learner"
-                }
-                Role::Follower => "voter",
-            };
+            let role = role_of(soft_state);
             let columns = format!("{role:<9} {:>4} {commit:>7}/{applied:<6}", soft_state.term);
             recording.columns.insert(host.to_owned(), columns);
         });
@@ -108,6 +100,17 @@ impl Trace {
         Some(f(
             &mut guard.unwrap_or_else(std::sync::PoisonError::into_inner)
         ))
+    }
+}
+
+/// A member's role, in one word.
+pub(super) fn role_of(soft_state: &SoftState) -> &'static str {
+    match soft_state.role {
+        Role::Leader => "leader",
+        Role::Candidate => "candidate",
+        Role::PreCandidate => "pre-cand",
+        Role::Follower if soft_state.configuration.learners.contains(&soft_state.id) => "learner",
+        Role::Follower => "voter",
     }
 }
 

@@ -4,11 +4,14 @@
 //! A mutant replaces a few exact pieces of source code, so the product needs no switches that turn bugs on. The
 //! replacements are made in a copy of the sources in `target/mutants`, a small crate that builds in seconds. A normal
 //! test checks that each piece still occurs exactly once in the sources.
+//!
+//! A few mutants are in other crates, and need whole clusters (`whole.rs`).
 
 mod alone;
 mod raft;
 mod run;
 mod store;
+mod whole;
 
 pub use run::{MutantsArgs, run};
 

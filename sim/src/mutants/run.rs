@@ -25,7 +25,7 @@ use super::{Mutant, all};
 use crate::core::checkers::PROPERTIES;
 
 /// Root of the repository.
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Directories that are copied: the code to be changed, and the tests that find the bugs.
 const COPIED_DIRECTORIES: [&str; 3] = ["src/raft", "src/store", "sim/src/core"];
 // The three files that turn the copied directories into a crate.
@@ -49,6 +49,9 @@ pub struct MutantsArgs {
     /// Check only this property, with the assertions of core and store off, and show which mutants it finds.
     #[arg(long, value_parser = clap::builder::PossibleValuesParser::new(PROPERTIES))]
     property: Option<String>,
+    /// Instead, plant bugs in tenants, in pruning and in a departure; the scenario `mixed` must find and shrink each.
+    #[arg(long, conflicts_with_all = ["only", "property"])]
+    whole: bool,
 }
 
 /// The result of building and running the probe.
@@ -76,6 +79,9 @@ fn wall_clock_now() -> Instant {
 
 /// Runs the mutants. Returns true if each mutant was found within its budget, and each checker found a mutant alone.
 pub fn run(args: &MutantsArgs) -> Result<bool> {
+    if args.whole {
+        return super::whole::run();
+    }
     let is_selected = |mutant: &&Mutant| {
         let only = args.only.as_ref();
         only.is_none_or(|only| mutant.name.contains(only.as_str()))

@@ -1,12 +1,11 @@
 //! Plays many runs in parallel, each in a thread of its own. Each thread has its own turmoil simulation, tokio runtime
 //! and logger, so runs do not influence each other.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::sync::{Mutex, mpsc};
 
 use crate::run::play::{RunResult, play_job};
 use crate::run::scenarios::Scenario;
-use crate::world::faults::Schedule;
+use crate::world::actions::Actions;
 
 /// One run of a batch.
 #[derive(Clone, Copy)]
@@ -15,38 +14,37 @@ pub struct Job<'a> {
     pub scenario: &'static Scenario,
     /// The seed.
     pub seed: u64,
-    /// If set, this fault schedule is used instead of the random one that is generated from the seed.
-    pub schedule: Option<&'a Schedule>,
+    /// If set, these are played instead of those that are drawn from the seed.
+    pub actions: Option<&'a Actions>,
     /// Whether to run an extra client that keeps writing during each outage, to measure exactly when the outage ends.
     pub measures_outages: bool,
 }
 
 /// Plays all jobs without traces, at most `parallelism` at once. Calls `report` with each finished run, in any order.
 /// Stops when `report` returns false.
-pub fn play_all(
-    jobs: &[Job<'_>],
+pub fn play_all<'a>(
+    jobs: impl Iterator<Item = Job<'a>> + Send,
     parallelism: usize,
-    mut report: impl FnMut(&Job<'_>, RunResult) -> bool,
+    mut report: impl FnMut(&Job<'a>, RunResult) -> bool,
 ) {
-    let next_job = AtomicUsize::new(0);
+    let jobs = Mutex::new(jobs);
+    let next_job = || jobs.lock().ok()?.next();
     let (sender, receiver) = mpsc::channel();
     std::thread::scope(|scope| {
-        for _ in 0..parallelism.clamp(1, jobs.len().max(1)) {
-            let (sender, next_job) = (sender.clone(), &next_job);
+        for _ in 0..parallelism.max(1) {
+            let sender = sender.clone();
             scope.spawn(move || {
-                while let Some(job) = jobs.get(next_job.fetch_add(1, Ordering::Relaxed)) {
-                    let run_result = play_job(job);
-                    if sender.send((job, run_result)).is_err() {
+                while let Some(job) = next_job() {
+                    if sender.send((job, play_job(&job))).is_err() {
                         return;
                     }
                 }
             });
         }
         drop(sender);
+        // Once the receiver is dropped, each thread ends after its present job.
         for (job, run_result) in receiver {
-            if !report(job, run_result) {
-                // No thread starts another job after this.
-                next_job.store(jobs.len(), Ordering::Relaxed);
+            if !report(&job, run_result) {
                 return;
             }
         }

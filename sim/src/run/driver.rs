@@ -18,6 +18,7 @@ use kagero_env::objects::Objects;
 use kagero_env::sealed::SealedObjects;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_epochs::membership::certificate::CertificateRenewer;
+use kagero_leader::manifests::follow::Repository;
 use kagero_leader::watchman::{Notify, Receivers};
 use kagero_machine::addresses::AddressOptions;
 use kagero_node::{self as node, Options};
@@ -30,8 +31,8 @@ use crate::clients;
 use crate::history::applied;
 use crate::run::{settle, supervisor};
 use crate::world::edges::{
-    CORRECT_RATE_PERCENT, EdgeBug, Ethernet, FakeDataPlane, FakeRuntime, Forger, SimObjects,
-    SimProber, SimProcess, credentials,
+    CORRECT_RATE_PERCENT, EdgeBug, Ethernet, FakeDataPlane, FakeRuntime, Forger, KeepersProgram,
+    SimObjects, SimProber, SimProcess, credentials,
 };
 use crate::world::faults::injector::Injector;
 use crate::world::faults::links::Links;
@@ -198,6 +199,19 @@ async fn run_node(
         lanes,
         addresses,
         keeps_history: true,
+        repository: plan.repository_interval.map(|interval| Repository {
+            source: Rc::new(world.forge().clone()),
+            interval,
+        }),
+        duty: plan.tenant_members.map(|_| {
+            let (world, machine, entropy) = (world.clone(), name.clone(), env.entropy.clone());
+            let program = Rc::new(KeepersProgram {
+                world,
+                machine,
+                entropy,
+            });
+            Rc::new(kagero_tenant::Keeper { program }) as Rc<_>
+        }),
         watching: plan.lists_problems.then(|| watching(&world)),
         storage_drivers: plan.has_disk_driver.then(|| {
             let (world, machine, entropy) = (world.clone(), name.clone(), env.entropy.clone());

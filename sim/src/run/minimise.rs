@@ -1,14 +1,14 @@
-//! Shrinks the fault schedule of a failing run, so that only the faults that cause the failure remain.
+//! Shrinks the actions of a failing run, so that only those that cause the failure remain.
 //!
 //! Uses delta debugging (Zeller and Hildebrandt, Simplifying and isolating failure-inducing input, 2002): it removes a
-//! part of the schedule if the rest still fails, and tries smaller and smaller parts. A smaller schedule may fail in
+//! part of the list if the rest still fails, and tries smaller and smaller parts. A shorter list may fail in
 //! another way than the original; that counts as a failure too.
 
-use crate::world::faults::Schedule;
+use crate::world::actions::Actions;
 
-/// Returns a small schedule for which `fails` is still true. Removing any single fault from it makes `fails` false.
-pub fn minimise(schedule: &Schedule, mut fails: impl FnMut(&Schedule) -> bool) -> Schedule {
-    let mut smallest = schedule.clone();
+/// Returns a short list for which `fails` is still true. Removing any single action from it makes `fails` false.
+pub fn minimise(actions: &Actions, mut fails: impl FnMut(&Actions) -> bool) -> Actions {
+    let mut smallest = actions.clone();
     let mut part_count = 2;
     while !smallest.is_empty() {
         let part_size = smallest.len().div_ceil(part_count);
@@ -32,25 +32,30 @@ mod tests {
     use crate::world::faults::Fault;
     use crate::world::faults::draw::{ScheduleShape, draw};
 
-    #[test]
-    fn smallest_schedule_has_only_the_needed_faults() {
+    fn storm_and_steps() -> Actions {
         let schedule = draw(3, &ScheduleShape::storm(7));
-        let fails = |schedule: &Schedule| {
-            let faults = schedule.faults();
-            faults
-                .iter()
-                .any(|planned| planned.fault == Fault::LoseMachine)
-                && faults.iter().any(|planned| planned.fault == Fault::Pause)
+        format!("{schedule}; reboot on=n1; grow; evict on=n2")
+            .parse()
+            .unwrap()
+    }
+
+    #[test]
+    fn the_shortest_list_has_only_the_needed_faults_and_steps() {
+        let fails = |actions: &Actions| {
+            let has = |fault| actions.schedule.faults().iter().any(|it| it.fault == fault);
+            has(Fault::LoseMachine) && has(Fault::Pause) && actions.to_string().contains("grow")
         };
-        assert!(fails(&schedule), "should contain `Lose` and `Pause`");
-        let smallest = minimise(&schedule, fails);
-        assert_eq!(smallest.len(), 2);
+        assert!(
+            fails(&storm_and_steps()),
+            "should contain `Lose` and `Pause`"
+        );
+        let smallest = minimise(&storm_and_steps(), fails);
+        assert_eq!((smallest.schedule.len(), smallest.steps.len()), (2, 1));
         assert!(fails(&smallest));
     }
 
     #[test]
-    fn the_schedule_becomes_empty_if_the_failure_needs_no_fault() {
-        let schedule = draw(3, &ScheduleShape::storm(7));
-        assert!(minimise(&schedule, |_| true).is_empty());
+    fn the_list_becomes_empty_if_the_failure_needs_no_action() {
+        assert!(minimise(&storm_and_steps(), |_| true).is_empty());
     }
 }

@@ -10,12 +10,13 @@ use tracing::Level;
 use crate::measure::coverage::Coverage;
 use crate::measure::figures::Figures;
 use crate::measure::summary::wall_clock_now;
+use crate::measure::timeline::Timeline;
 use crate::measure::trace::Trace;
 use crate::run::batch::Job;
 use crate::run::driver::run;
 use crate::run::scenarios::Scenario;
+use crate::world::actions::Actions;
 use crate::world::edges::EdgeBug;
-use crate::world::faults::Schedule;
 use crate::world::{Plan, World};
 
 /// The result of a run.
@@ -24,6 +25,14 @@ pub struct RunResult {
     pub failure: Option<String>,
     /// The run's trace, one event per line; empty if no trace was recorded.
     pub lines: Vec<String>,
+    /// What the run has played. Steps after a failure are missing.
+    pub actions: Actions,
+    /// The steps of a replayed list that were impossible when their turn came.
+    pub skipped: Vec<String>,
+    /// The choices of a replayed list that no step has asked for.
+    pub unused: Vec<String>,
+    /// What each machine did; empty if no trace was recorded.
+    pub timeline: Timeline,
     /// Simulated time that passed.
     pub simulated: Duration,
     /// Real time that the run took.
@@ -40,19 +49,23 @@ pub fn play(scenario: &Scenario, seed: u64) -> RunResult {
     play_with(scenario, seed, None, records_trace)
 }
 
-/// Like [`play`], but `schedule` can replace the faults that are generated from the seed, and the trace is optional. A
+/// Like [`play`], but `actions` can replace those that are drawn from the seed, and the trace is optional. A
 /// run without a trace is faster, and behaves in the same way.
 pub fn play_with(
     scenario: &Scenario,
     seed: u64,
-    schedule: Option<&Schedule>,
+    actions: Option<&Actions>,
     records_trace: bool,
 ) -> RunResult {
-    let mut plan = scenario.plan(seed);
-    if let Some(schedule) = schedule {
-        plan.schedule = schedule.clone();
+    play_plan(scenario, &plan_with(scenario, seed, actions), records_trace)
+}
+
+fn plan_with(scenario: &Scenario, seed: u64, actions: Option<&Actions>) -> Plan {
+    let plan = scenario.plan(seed);
+    match actions {
+        Some(actions) => plan.replaying(actions),
+        None => plan,
     }
-    play_plan(scenario, &plan, records_trace)
 }
 
 /// Runs a scenario with a bug in its simulated disks or runtimes, without a trace.
@@ -65,11 +78,8 @@ pub fn play_with_edge_bug(scenario: &Scenario, seed: u64, bug: EdgeBug) -> RunRe
 
 /// Plays one run of a batch, without a trace.
 pub fn play_job(job: &Job<'_>) -> RunResult {
-    let mut plan = job.scenario.plan(job.seed);
+    let mut plan = plan_with(job.scenario, job.seed, job.actions);
     plan.measures_outages = job.measures_outages;
-    if let Some(schedule) = job.schedule {
-        plan.schedule = schedule.clone();
-    }
     let records_trace = false;
     play_plan(job.scenario, &plan, records_trace)
 }
@@ -99,9 +109,17 @@ pub fn play_plan(scenario: &Scenario, plan: &Plan, records_trace: bool) -> RunRe
         (simulate(&Trace::none()), Vec::new())
     };
     REPEAT_COMMAND.take();
+    let (script, timeline) = (world.script(), std::mem::take(&mut *world.timeline()));
     RunResult {
         failure,
         lines,
+        actions: Actions {
+            schedule: plan.schedule.clone(),
+            steps: script.played(),
+        },
+        skipped: script.skipped.clone(),
+        unused: script.unused(),
+        timeline,
         simulated: world.elapsed(),
         took: started_at.elapsed(),
         coverage: world.coverage(),

@@ -67,6 +67,8 @@ pub struct Contents {
     pub start_times: BTreeMap<String, Duration>,
     /// Environment variables of every container that was started since the machine booted, by its id.
     pub environments: BTreeMap<String, Vec<(String, String)>>,
+    /// The processor time of the running containers that a scenario keeps busy, by their id.
+    pub cpu_nanos: BTreeMap<String, u64>,
     /// Volumes as last written, by their pod's UID.
     pub volumes: BTreeMap<String, Vec<Volume>>,
     /// The containers that write to a claim's folder, by their id.
@@ -172,6 +174,7 @@ impl Machine {
             contents.containers.clear();
             contents.environments.clear();
             contents.start_times.clear();
+            contents.cpu_nanos.clear();
             contents.volumes.clear();
             contents.writers.clear();
             contents.mounts.clear();
@@ -366,6 +369,7 @@ impl Contents {
     /// Ends a running container.
     pub fn exit_container(&mut self, id: &str, code: i32, now: Timestamp) {
         self.writers.remove(id);
+        self.cpu_nanos.remove(id);
         let Some(record) = self.containers.get_mut(id) else {
             return;
         };

@@ -10,6 +10,7 @@ use kagero_resource::cache::addresses::Settings;
 use kagero_settings::choices::SyncChoice;
 use kagero_store::HistoryBounds;
 
+use crate::world::actions::{Actions, Step};
 use crate::world::edges::EdgeBug;
 use crate::world::faults::Schedule;
 
@@ -72,6 +73,12 @@ pub struct Plan {
     pub clients_begin_late: bool,
     /// The fault schedule, for scenarios that use one.
     pub schedule: Schedule,
+    /// The steps to play; with `None`, the scenario draws them.
+    pub steps: Option<Vec<Step>>,
+    /// If set, the leader keeps tenants, each of so many members.
+    pub tenant_members: Option<usize>,
+    /// If set, the cluster follows the world's repository, and fetches it this often.
+    pub repository_interval: Option<Duration>,
     /// Whether a fault of the schedule waits, and is then skipped, if it would take the majority of the voters.
     pub spares_majority: bool,
     /// How often the cluster's state is saved to the object store; `None` for never.
@@ -118,6 +125,9 @@ impl Plan {
             client_pause_factor: 1,
             clients_begin_late: false,
             schedule: Schedule::default(),
+            steps: None,
+            tenant_members: None,
+            repository_interval: None,
             spares_majority: true,
             snapshot_interval: None,
             manifests: Vec::new(),
@@ -128,6 +138,16 @@ impl Plan {
             measures_outages: false,
             consensus: Config::default(),
             watch_history: HistoryBounds::default(),
+        }
+    }
+
+    /// The same plan with these actions in place of those that the seed would give.
+    #[must_use]
+    pub fn replaying(self, actions: &Actions) -> Self {
+        Self {
+            schedule: actions.schedule.clone(),
+            steps: Some(actions.steps.clone()),
+            ..self
         }
     }
 
@@ -159,10 +179,10 @@ impl Plan {
         names.split_off(names.len() - self.tls_worker_count.unwrap_or(0))
     }
 
-    /// The IP address of a machine, if `pod_network` is set.
+    /// The IP address of a machine, in runs with a pod network or tenants.
     pub fn address(&self, machine: &str) -> Option<IpAddr> {
         let number = machine.strip_prefix('n')?.parse().ok()?;
-        self.pod_network.then(|| [192, 0, 2, number].into())
+        (self.pod_network || self.tenant_members.is_some()).then(|| [192, 0, 2, number].into())
     }
 
     /// The zone of a machine, if there are zones.

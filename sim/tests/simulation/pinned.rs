@@ -1,4 +1,4 @@
-//! Random seeds that once failed. The comment of each test describes the bug that its seed found. These tests make sure
+//! Runs that once failed, each with its actions in `pinned/`. The comment of each test describes the bug that it found. These tests make sure
 //! that the bugs do not return.
 //!
 //! A *standby* is a member that has a replica of the state but does not vote. A *worker* has no replica. *Seed nodes* are the nodes through which others join the cluster; they have nothing to do with random seeds.
@@ -6,23 +6,18 @@
 use sim::run::play::play_plan;
 use sim::run::scenarios::find;
 use sim::world::Plan;
-use sim::world::faults::{Fault, Schedule};
 
-/// Kinds of faults that were added to the simulation after the older seeds in this file had failed.
-const ADDED_LATER: [Fault; 2] = [Fault::Split, Fault::CutLink];
-
-/// Plays an older seed as it was when it failed, without the faults in [`ADDED_LATER`].
+/// Plays `pinned/SCENARIO-SEED.actions`. The seed gives only the machines, their settings and the timing.
 fn assert_passes(scenario_name: &str, seed: u64) {
-    assert_passes_without(&ADDED_LATER, scenario_name, seed);
-}
-
-/// Plays a seed without the given kinds of faults, because they did not exist when the seed failed. For newer seeds,
-/// the list is empty.
-fn assert_passes_without(omitted_faults: &[Fault], scenario_name: &str, seed: u64) {
     let scenario = find(scenario_name).expect("the scenario should exist");
-    let mut plan = scenario.plan(seed);
+    let path = format!(
+        "{}/tests/simulation/pinned/{scenario_name}-{seed}.actions",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    let list = std::fs::read_to_string(&path).expect("the list should exist");
+    let mut plan = scenario.plan(seed).replaying(&list.parse().unwrap());
     if !plan.spares_majority {
-        // These seeds are of storms without disks, in which a majority survives.
+        // These lists are of storms without disks, in which a majority survives.
         plan = Plan {
             spares_majority: true,
             has_disks: false,
@@ -31,19 +26,18 @@ fn assert_passes_without(omitted_faults: &[Fault], scenario_name: &str, seed: u6
             ..plan
         };
     }
-    let faults = plan.schedule.faults().iter().copied();
-    plan.schedule = Schedule::new(
-        faults
-            .filter(|planned| !omitted_faults.contains(&planned.fault))
-            .collect(),
-    );
-    let records_trace = true;
-    let result = play_plan(scenario, &plan, records_trace);
+    let play = |records_trace| play_plan(scenario, &plan, records_trace);
+    let result = play(false);
     if let Some(failure) = result.failure {
         let trace = std::env::temp_dir().join(format!("{scenario_name}-{seed}.trace"));
-        std::fs::write(&trace, result.lines.join("\n")).expect("the trace should be written");
+        std::fs::write(&trace, play(true).lines.join("\n")).expect("the trace should be written");
         panic!("{scenario_name} {seed}: {failure}\nsee {}", trace.display());
     }
+    let ignored = [result.skipped, result.unused].concat();
+    assert!(
+        ignored.is_empty(),
+        "{path} does not play as written: {ignored:?}"
+    );
 }
 
 /// A worker treated its own empty state as a replica, and answered requests instead of forwarding them.
@@ -135,86 +129,86 @@ fn an_epoch_whose_claim_reported_an_error_is_skipped() {
 /// A standby was added while a voter was only silent; the voter returned, and no member was removed.
 #[test]
 fn a_surplus_standby_is_removed_when_a_silent_voter_returns() {
-    assert_passes_without(&[], "spot_storm", 1_000_262);
+    assert_passes("spot_storm", 1_000_262);
 }
 
 /// A voter and a standby died together. A tenth of a second later the standby replaced a living voter, although the
 /// leader had seen both connections end.
 #[test]
 fn a_peer_with_a_closed_connection_does_not_become_a_voter() {
-    assert_passes_without(&[], "noticed_storm", 1_000_231);
+    assert_passes("noticed_storm", 1_000_231);
 }
 
 /// Two silent voters were replaced. They then stayed standbys for another ten seconds, because their Nodes were still
 /// Ready.
 #[test]
 fn a_silent_voter_that_was_replaced_does_not_become_a_standby() {
-    assert_passes_without(&[], "minority_lost", 1_100_060);
+    assert_passes("minority_lost", 1_100_060);
 }
 
 /// A replica told a client the first revision of its watch history, which began at a snapshot. The replica's process
 /// ended before the simulation had recorded that revision.
 #[test]
 fn the_start_of_a_watch_history_is_recorded_before_its_process_ends() {
-    assert_passes_without(&[], "spot_storm", 1_100_313);
+    assert_passes("spot_storm", 1_100_313);
 }
 
 /// A checker read the wanted pods from a paused leader of an earlier term, instead of from the current leader.
 #[test]
 fn the_checker_ignores_a_paused_leader_of_an_earlier_term() {
-    assert_passes_without(&[], "noticed_storm", 1_200_222);
+    assert_passes("noticed_storm", 1_200_222);
 }
 
 /// A machine was lost before its announced termination, and returned. A replacement for one of its pods became surplus.
 #[test]
 fn a_replacement_pod_is_surplus_when_the_lost_machine_returns() {
-    assert_passes_without(&[], "noticed_storm", 1_300_201);
+    assert_passes("noticed_storm", 1_300_201);
 }
 
 /// Every node was ready while a vanished machine still had its vote, so the operator destroyed a second voter.
 #[test]
 fn the_gate_stays_closed_while_a_vanished_machine_has_a_vote() {
-    assert_passes_without(&[], "operators", 192);
+    assert_passes("operators", 192);
 }
 
 /// A new epoch acknowledges a deletion from the log's tail.
 #[test]
 fn a_deletion_outlives_its_epoch() {
-    assert_passes_without(&[], "operators", 78);
+    assert_passes("operators", 78);
 }
 
 /// After a move, a clone of the database's disk joined. Its folder had the volume's generation, and replaced the original.
 #[test]
 fn a_clone_does_not_take_a_moved_volume() {
-    assert_passes_without(&[], "copies", 7);
+    assert_passes("copies", 7);
 }
 
 /// A claim waited for a backup that an emptied store had lost, and `kagero backup discard` did not end that.
 #[test]
 fn a_lost_backup_can_be_discarded() {
-    assert_passes_without(&[], "copies", 26);
+    assert_passes("copies", 26);
 }
 
 /// A member refused a worker the backup with which it had to fill a folder beside the present one.
 #[test]
 fn a_worker_fills_a_folder_ahead() {
-    assert_passes_without(&[], "restores", 2);
+    assert_passes("restores", 2);
 }
 
 /// After a failover the operator chose the old folder by its name, and got a clone of it with older data.
 #[test]
 fn a_chosen_folder_is_not_its_clone() {
-    assert_passes_without(&[], "copies", 174);
+    assert_passes("copies", 174);
 }
 
 /// A clone of the only machine had kept the machine id. It passed for a reboot, and took the store from its living original.
 #[test]
 fn a_clone_with_the_same_machine_id_does_not_take_the_store() {
-    assert_passes_without(&[], "copies", 12);
+    assert_passes("copies", 12);
 }
 
 /// An emptied store counted backups from 1 again, so a rolled-back folder took the next one for an earlier one.
 #[test]
 fn a_backup_in_an_emptied_store_is_later_than_a_rolled_back_folder() {
-    assert_passes_without(&[], "copies", 78);
+    assert_passes("copies", 78);
 }

@@ -3,7 +3,8 @@
 //!
 //! A *storm* is a minute of random faults. A *termination notice* is the cloud's warning before it removes a machine. A *unique pod* must never run on two machines at once. An *epoch* is a generation of the cluster; a recovery begins a new epoch.
 
-use sim::run::play::{divergence, play, repeat_command};
+use sim::measure::page::Page;
+use sim::run::play::{divergence, play, play_with, repeat_command};
 use sim::run::scenarios::find;
 
 const SEED: u64 = 1;
@@ -239,4 +240,32 @@ fn a_storm_with_real_tls_and_forged_pod_reports_is_deterministic() {
     let [first, second] = [SEED; 2].map(|seed| play_passing_seed("tls_storm", seed));
     assert_trace_contains(&first, "a worker spoke of pods that it does not have");
     assert_eq!(divergence(&first, &second), None);
+}
+
+#[test]
+fn a_printed_list_replays_its_run_and_the_page_shows_it() {
+    // One machine, with a repository and a tenant.
+    let (scenario, seed) = (find("mixed").unwrap(), 2);
+    let drawn = play(scenario, seed);
+    assert_eq!(drawn.failure, None);
+    assert_trace_contains(&drawn.lines, "seen: a tenant that serves");
+    let list = drawn.actions.to_string().parse().unwrap();
+    let run = &play_with(scenario, seed, Some(&list), true);
+    assert_eq!(divergence(&drawn.lines, &run.lines), None);
+    assert_eq!((&run.actions, run.unused.len()), (&list, 0));
+    let (title, command) = ("mixed 2", "");
+    let page = Page {
+        title,
+        command,
+        run,
+    }
+    .to_string();
+    for part in [
+        "<h3>n1</h3>",
+        "class=leader",
+        "member-1-",
+        ">create-tenant<",
+    ] {
+        assert!(page.contains(part), "the page lacks {part}");
+    }
 }

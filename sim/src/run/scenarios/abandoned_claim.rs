@@ -66,7 +66,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     while world.bucket().content(CLAIM_KEY).is_none() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let seed_node_dies = world.random_range(0..=1) == 1;
+    let seed_node_dies = world.dice().coin("seed-dies");
     if seed_node_dies {
         world.ask_driver(DriverAction::RestartProcess(SEED_NODE.to_owned()));
     } else {

@@ -63,7 +63,7 @@ async fn check_voter_replacement(world: &World) -> turmoil::Result {
         .iter()
         .filter(|name| **name != first_leader)
         .collect();
-    let lost_machine = followers[usize::from(world.random_range(0..=1) == 1)].clone();
+    let lost_machine = followers[usize::from(world.dice().coin("second-follower"))].clone();
     let lost_at = world.elapsed();
     world.ask_driver(DriverAction::LoseMachine(lost_machine.clone()));
     wait_until(world, "a replacement for the lost voter", async || {
@@ -96,7 +96,7 @@ async fn check_voter_replacement(world: &World) -> turmoil::Result {
 async fn check_majority_recovery(world: &World) -> turmoil::Result {
     let survivor = wait_until(world, "a leader", async || leader(world)).await;
     let others = world.other_machines(&survivor);
-    let is_first_only_cut_off = world.random_range(0..=1) == 1;
+    let is_first_only_cut_off = world.dice().coin("cut-off");
     lose_machines(world, &others, is_first_only_cut_off);
     if is_first_only_cut_off {
         world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;

@@ -21,7 +21,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     let api = world.client(&first_leader);
     let followers = world.other_machines(&first_leader);
-    let pod_node = &followers[usize::from(world.random_range(0..=1) == 1)];
+    let pod_node = &followers[usize::from(world.dice().coin("second-follower"))];
     create_objects(&api, pod_node).await?;
     wait_until(
         &world,

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use self::events::EVENTS;
+pub(super) use self::events::Event;
 use super::operators::{readiness, wait_for};
 use super::restores;
 use super::shop::{NAME, Shop};
@@ -70,11 +71,13 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 /// What the claim asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sort {
+pub(super) enum Sort {
     Backups,
     Failover,
     Follow,
 }
+
+pub(super) const SORTS: [Sort; 3] = [Sort::Backups, Sort::Failover, Sort::Follow];
 
 impl Sort {
     fn annotations(self) -> Value {
@@ -87,10 +90,10 @@ impl Sort {
 }
 
 /// The state of a run.
-struct Story {
-    shop: Shop,
+pub(super) struct Story {
+    pub(super) shop: Shop,
     world: World,
-    sort: Sort,
+    pub(super) sort: Sort,
     /// The provider's last image of each machine's disk.
     images: BTreeMap<String, Machine>,
     /// The result of [`Self::run_of_pod`] when those were taken.
@@ -100,61 +103,87 @@ struct Story {
     /// Whether the present event takes the newest data away without a warning.
     may_lose: bool,
     /// During the present event.
-    told: Told,
+    pub(super) told: Told,
     /// Set if the present event has rolled the claim's folder back.
     rolled_back: Option<Rollback>,
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let (seed, mut shop) = (world.plan().seed, Shop::new(&world));
+    let (seed, mut story) = (world.plan().seed, Story::new(&world));
     // A single machine has no other to go to.
-    let sort = match shop.rng.random_range(0..4) {
+    let drawn = match story.shop.dice.draw(|rng| rng.random_range(0..4)) {
         _ if world.plan().has_twin => Sort::Backups,
         0 => Sort::Backups,
         1 => Sort::Follow,
         _ => Sort::Failover,
     };
     wait_for_cluster(&world).await;
-    shop.install(sort.annotations()).await?;
-    let mut story = Story {
-        shop,
-        world: world.clone(),
-        sort,
-        images: BTreeMap::new(),
-        imaged_run: None,
-        emptied_backup: None,
-        may_lose: false,
-        told: Told::default(),
-        rolled_back: None,
-    };
-    story.count(&format!("a claim with {sort:?}"));
-    story.wait_until_all_is_well().await?;
-    for index in 0..EVENT_COUNT {
-        if index == 0 || story.shop.rng.random() {
-            story.take_images();
-        }
+    story
+        .install(story.shop.dice.select("sort", &SORTS, &drawn))
+        .await?;
+    for index in world.steps(EVENT_COUNT) {
+        let dice = &story.shop.dice;
+        let takes_images = dice.decide("images", index == 0 || dice.draw(Rng::random));
         // The long pause has a scheduled backup.
-        let pause_ms = if index == 0 || story.shop.rng.random_ratio(1, 3) {
+        let pause_ms = if index == 0 || dice.draw(|rng| rng.random_ratio(1, 3)) {
             50_000..90_000
         } else {
             0..5_000
         };
-        sleep(Duration::from_millis(story.shop.rng.random_range(pause_ms))).await;
+        let pause_ms = dice.amount(
+            "after-ms",
+            0..=90_000,
+            dice.draw(|rng| rng.random_range(pause_ms)),
+        );
+        if takes_images {
+            story.take_images();
+        }
+        sleep(Duration::from_millis(pause_ms)).await;
         // The first event goes through all, seed by seed.
-        let choice = match index {
-            0 => (seed / 4) as usize,
-            _ => story.shop.rng.random_range(0..EVENTS.len()),
+        let drawn = match index {
+            0 => &EVENTS[(seed / 4) as usize % EVENTS.len()],
+            _ => story.shop.dice.any(&EVENTS),
         };
-        story.play_event(EVENTS[choice % EVENTS.len()]).await?;
-        story.wait_until_all_is_well().await?;
-        story.judge_losses().await?;
-        story.may_lose = false;
+        story
+            .play_event(story.shop.dice.action(&EVENTS, drawn)?)
+            .await?;
+        story.settle().await?;
     }
     world.record_able_to_serve();
     Ok(())
 }
 
 impl Story {
+    /// Without a database yet.
+    pub(super) fn new(world: &World) -> Self {
+        Self {
+            shop: Shop::new(world),
+            world: world.clone(),
+            sort: Sort::Backups,
+            images: BTreeMap::new(),
+            imaged_run: None,
+            emptied_backup: None,
+            may_lose: false,
+            told: Told::default(),
+            rolled_back: None,
+        }
+    }
+
+    pub(super) async fn install(&mut self, sort: Sort) -> turmoil::Result {
+        self.sort = sort;
+        self.shop.install(sort.annotations()).await?;
+        self.count(&format!("a claim with {sort:?}"));
+        self.wait_until_all_is_well().await
+    }
+
+    /// Ends an event: waits until the database writes, and judges what it has lost.
+    pub(super) async fn settle(&mut self) -> turmoil::Result {
+        self.wait_until_all_is_well().await?;
+        self.judge_losses().await?;
+        self.may_lose = false;
+        Ok(())
+    }
+
     fn count(&self, what: &str) {
         let counter = format!("copies: {what}");
         self.world.trace_line(&counter);
@@ -163,7 +192,7 @@ impl Story {
 
     /// The boot of the machine on which the pod writes, and the pod's UID.
     fn run_of_pod(&self) -> Option<(String, String)> {
-        let (name, writer) = self.world.volume_writers().pop()?;
+        let (name, writer) = self.shop.container()?;
         Some((self.world.machine(name).boot_id(name), writer.pod.uid))
     }
 

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use kagero_client::client::Patch;
 use kagero_records::volume_leases::FAILOVER_AFTER;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -23,7 +22,7 @@ use crate::world::DriverAction::{
 };
 use crate::world::edges::{DRIVER, REGISTRY};
 use crate::world::machine::Stop;
-use crate::world::{Plan, World};
+use crate::world::{Dice, Plan, World};
 
 /// Coverage counters that must not be zero after a batch of runs.
 pub(super) const REQUIRED_COVERAGE: &[&str] = &[
@@ -45,7 +44,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "volumes: data found on another machine",
 ];
 
-const ACTION_COUNT: u64 = 3;
+const ACTION_COUNT: usize = 3;
 /// The name of each workload, its claim, its volume and its disk; and the workload's kind.
 const APPS: [(&str, &str); 2] = [("db", "statefulsets"), ("wiki", "deployments")];
 const NOTICE: Duration = Duration::from_secs(30);
@@ -93,8 +92,7 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 struct Operator {
     world: World,
-    /// The world's generator also serves the attacher, so its numbers depend on all timing.
-    rng: StdRng,
+    dice: Dice,
     /// Whether the claims have `failover-after`.
     has_leases: bool,
 }
@@ -103,24 +101,25 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let seed = world.plan().seed;
     world.allow_container_stops_everywhere();
     wait_for_cluster(&world).await;
-    let mut operator = Operator {
+    let operator = Operator {
         world: world.clone(),
-        rng: StdRng::seed_from_u64(seed),
+        dice: Dice::new(&world, seed),
         has_leases: !seed.is_multiple_of(3),
     };
     let story = async {
         operator.install().await?;
-        for index in 0..ACTION_COUNT {
+        for index in world.steps(ACTION_COUNT) {
             operator.wait_until_all_is_well().await?;
             // The first action goes through all events, seed by seed.
             let number = if index == 0 {
                 seed
             } else {
-                operator.rng.random()
+                operator.dice.draw(Rng::random)
             };
-            operator
-                .play_event(EVENTS[number as usize % EVENTS.len()], index == 0)
-                .await?;
+            let event = operator
+                .dice
+                .action(&EVENTS, &EVENTS[number as usize % EVENTS.len()])?;
+            operator.play_event(event, index == 0).await?;
         }
         operator.wait_until_all_is_well().await?;
         world.record_able_to_serve();
@@ -224,9 +223,9 @@ impl Operator {
         Ok(())
     }
 
-    /// With `is_plain`, the machine stays away until the outcome is known.
-    async fn play_event(&mut self, event: Event, is_plain: bool) -> Result<(), String> {
-        let (disk, _) = APPS[self.rng.random_range(0..APPS.len())];
+    /// With `is_plain`, a drawn machine stays away until the outcome is known.
+    async fn play_event(&self, event: Event, is_plain: bool) -> Result<(), String> {
+        let disk = self.dice.pick("disk", &APPS.map(|(name, _)| name));
         let machine = self.writer_of(disk).ok_or("the writer has stopped")?;
         let ask = |action: Fault| self.world.ask_driver(action(machine.clone()));
         self.count(&format!("{event:?}"));
@@ -253,12 +252,12 @@ impl Operator {
             Event::Hang => (Pause, Resume),
         };
         ask(begin);
-        if !is_plain && self.rng.random() {
+        let is_early = !is_plain && self.dice.draw(Rng::random);
+        if self.dice.decide("early", is_early) {
             self.count("an early return");
-            sleep(Duration::from_millis(
-                self.rng.random_range(0..LONG_ABSENCE_SECONDS * 1_000),
-            ))
-            .await;
+            self.dice
+                .sleep("ms", 0..=LONG_ABSENCE_SECONDS * 1_000 - 1)
+                .await;
         } else {
             self.stay_away(event, disk, &machine).await?;
         }
@@ -290,14 +289,14 @@ impl Operator {
             .ok_or_else(|| format!("{name} goes with these mounts: {mounts:?}"))
     }
 
-    async fn stay_away(&mut self, event: Event, disk: &str, machine: &str) -> Result<(), String> {
-        pass(self.rng.random_range(15..40)).await;
+    async fn stay_away(&self, event: Event, disk: &str, machine: &str) -> Result<(), String> {
+        pass(self.dice.number("seconds", 15..=39)).await;
         let other_leader = leader(&self.world).filter(|leader| {
             living_voters(&self.world, leader).is_some_and(|(living, count)| {
                 living.len() == count && !living.iter().any(|it| it == machine)
             })
         });
-        if let Some(leader) = other_leader.filter(|_| self.rng.random()) {
+        if let Some(leader) = other_leader.filter(|_| self.dice.coin("new-leader")) {
             self.count("a new leader");
             self.world.ask_driver(RestartProcess(leader));
         }

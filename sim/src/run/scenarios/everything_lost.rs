@@ -76,7 +76,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (newest_snapshot(&world)?.1.revision >= deployed_revision).then_some(())
     })
     .await;
-    let should_damage_snapshot = world.random_range(0..=2) == 0;
+    let should_damage_snapshot = world
+        .dice()
+        .decide("damaged", world.random_range(0..=2) == 0);
     if should_damage_snapshot {
         // Wait for a second snapshot that contains the pods, because the newest one will be damaged.
         let (_, old_header) = newest_snapshot(&world).expect("a snapshot was just seen");
@@ -88,7 +90,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.sleep_random(0..=15_000).await;
     let containers_before = world.running_containers();
     let lost_at = world.elapsed();
-    let are_machines_lost = world.random_range(0..=1) == 1;
+    let are_machines_lost = world.dice().coin("machines-lost");
     world.record_disaster();
     kill_all_processes(&world, are_machines_lost);
     // Wait until the driver has killed all processes. The wait is too short for a new cluster to form.
@@ -173,7 +175,9 @@ async fn return_lost_machines(world: &World, are_machines_lost: bool) -> Duratio
         world.sleep_random(1_000..=20_000).await;
         let mut machines: Vec<String> = world.machines().map(str::to_owned).collect();
         while !machines.is_empty() {
-            let index = world.random_range(0..=machines.len() as u64 - 1);
+            let index = world
+                .dice()
+                .number("returns", 0..=machines.len() as u64 - 1);
             let index = usize::try_from(index).expect("a small index fits into usize");
             world.ask_driver(DriverAction::ReturnMachine(machines.swap_remove(index)));
             world.sleep_random(0..=2_000).await;

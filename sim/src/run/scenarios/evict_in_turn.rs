@@ -47,11 +47,13 @@ pub(super) async fn play_announced(world: World) -> turmoil::Result {
 async fn evict_voters(world: World, is_announced: bool) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     deploy(&world, &world.client(&first_leader), POD_COUNT).await?;
-    for eviction_number in 1..=EVICTIONS {
+    for index in world.steps(EVICTIONS) {
+        world.dice().action(&["evict"], &"evict")?;
+        let eviction_number = index + 1;
         let next_eviction_at = tokio::time::Instant::now() + EVICTION_INTERVAL;
         let current_leader = wait_until(&world, "a leader", async || leader(&world)).await;
         let voters = voter_machines(&world, &current_leader)?;
-        let index = usize::try_from(world.random_range(0..=VOTERS as u64 - 1))
+        let index = usize::try_from(world.dice().number("voter", 0..=VOTERS as u64 - 1))
             .expect("a small index fits into usize");
         let lost_machine = voters[index].clone();
         if !keeps_majority_without(&world, &lost_machine) {

@@ -16,7 +16,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     deploy(&world, &api, POD_COUNT).await?;
     let term_before = world.cluster_views()[&first_leader].soft_state.term;
     let followers = world.other_machines(&first_leader);
-    let lost_machine = &followers[usize::from(world.random_range(0..=1) == 1)];
+    let lost_machine = &followers[usize::from(world.dice().coin("second-follower"))];
     let surviving_containers: Vec<Vec<String>> = followers
         .iter()
         .filter(|name| *name != lost_machine)

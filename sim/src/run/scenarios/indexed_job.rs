@@ -70,7 +70,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     for _ in 0..LOSSES {
         world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
         let machines: Vec<String> = world.machines().map(str::to_owned).collect();
-        let position = world.random_range(0..=machines.len() as u64 - 1);
+        let position = world.dice().number("lost", 0..=machines.len() as u64 - 1);
         let lost_machine =
             machines[usize::try_from(position).expect("a small index fits into usize")].clone();
         let running = world.machine(&lost_machine).running_pods().len() as u64;

@@ -74,7 +74,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     if claims.len() != 1 {
         return Err(format!("a cluster was formed without the survivor: {claims:?}").into());
     }
-    let loses_standby = world.random_range(0..=1) == 1;
+    let loses_standby = world.dice().coin("loses-standby");
     if loses_standby {
         world.ask_driver(DriverAction::LoseMachine(LATE_NODE.to_owned()));
         world.start_measuring_recovery();

@@ -34,7 +34,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let others = world.other_machines(&survivor);
     // At most one of the machines declared dead may be alive. Two living machines would form a majority of the old
     // epoch as soon as they reach each other. They would then acknowledge writes that the new epoch does not have.
-    let is_first_only_cut_off = world.random_range(0..=1) == 1;
+    let is_first_only_cut_off = world.dice().coin("cut-off");
     lose_machines(&world, &others, is_first_only_cut_off);
     wait_until(&world, "a refused recovery", async || {
         let error = request_recovery(&world, &survivor, json!({})).await.err()?;

@@ -37,7 +37,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     deploy(&world, &world.client(&first_leader), POD_COUNT).await?;
     wait_for_spread_voters(&world).await;
     world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
-    let lost_zone = world.random_range(1..=ZONES as u64);
+    let lost_zone = world.dice().number("zone", 1..=ZONES as u64);
     let lost_zone = Some(format!("z{lost_zone}"));
     let machines: Vec<String> = world.machines().map(str::to_owned).collect();
     let mut lost_machines: Vec<String> = machines
@@ -152,7 +152,7 @@ async fn wait_for_spread_voters(world: &World) {
 fn pick_two(world: &World, voters: &[String]) -> (String, String) {
     let mut remaining = voters.to_vec();
     let mut take_random = || {
-        let index = world.random_range(0..=remaining.len() as u64 - 1);
+        let index = world.dice().number("voter", 0..=remaining.len() as u64 - 1);
         remaining.swap_remove(usize::try_from(index).expect("the index is below five"))
     };
     (take_random(), take_random())

@@ -1,4 +1,4 @@
-//! The named scenarios. Seeds that once failed are kept as regression tests in `tests/simulation/pinned.rs`.
+//! The named scenarios. Runs that once failed are kept as regression tests in `tests/simulation/pinned.rs`.
 //!
 //! A scenario injects faults and checks its own expectations. The module `checkers` checks what must always be true,
 //! and `settle.rs` checks what must be true at the end of every run.
@@ -23,6 +23,7 @@ mod late_survivor;
 mod leader_lost;
 mod majority_lost;
 mod minority_lost;
+mod mixed;
 mod moving_addresses;
 mod noticed_eviction;
 mod notices;
@@ -289,6 +290,13 @@ pub const ALL: &[Scenario] = &[
         plan: operators::plan,
         required_coverage: operators::REQUIRED_COVERAGE,
         play: |world| Box::pin(operators::play(world)),
+    },
+    Scenario {
+        name: "mixed",
+        description: "a random subset of sites, a database, Jobs, autoscalers, a repository and a tenant meets notices, power cuts and lost majorities",
+        plan: mixed::plan,
+        required_coverage: mixed::REQUIRED_COVERAGE,
+        play: |world| Box::pin(mixed::play(world)),
     },
     Scenario {
         name: "problems",

@@ -76,13 +76,19 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     if before.len() != SERVICE_COUNT + 1 {
         return Err(format!("addresses are missing: {before:?}").into());
     }
-    for fault in [
-        Partition, PowerCut, Notice, Partition, CleanStop, Crash, NoLeader,
-    ] {
+    let (dice, faults) = (
+        world.dice(),
+        [
+            Partition, PowerCut, Notice, Partition, CleanStop, Crash, NoLeader,
+        ],
+    );
+    for index in world.steps(faults.len()) {
+        let fault = dice.action(&faults, &faults[index % faults.len()])?;
         let leader = wait_for_cluster(&world).await;
         let mut choices: Vec<_> = before.values().flatten().collect();
         choices.extend([&leader; 3]);
-        let victim = choices[world.random_range(0..=choices.len() as u64 - 1) as usize].clone();
+        let drawn = choices[world.random_range(0..=choices.len() as u64 - 1) as usize];
+        let victim = dice.select("on", &world.machines_in_service(), drawn);
         if fault == PowerCut && victim == leader && holds_any(&before, &victim) {
             world.count(LOST_LEADER, 1);
         }
@@ -110,8 +116,8 @@ async fn inject(world: &World, fault: Fault, victim: &str) -> Result<Holders, St
                 DriverAction::Mute,
                 DriverAction::Deafen,
             ];
-            ask(kinds[world.random_range(0..=2) as usize]);
-            world.sleep_random(1_000..=25_000).await;
+            ask(kinds[world.dice().number("direction", 0..=2) as usize]);
+            world.dice().sleep("ms", 1_000..=25_000).await;
             ask(DriverAction::Heal);
         }
         Fault::Notice => {
@@ -126,13 +132,13 @@ async fn inject(world: &World, fault: Fault, victim: &str) -> Result<Holders, St
             staying = moved_from(world, victim, NOTICED_MOVE_TIME_MAX).await?;
             sleep(NOTICE_PERIOD / 2).await;
             ask(DriverAction::LoseMachine);
-            world.sleep_random(1_000..=15_000).await;
+            world.dice().sleep("ms", 1_000..=15_000).await;
             ask(DriverAction::ReturnMachine);
         }
         Fault::PowerCut => {
             ask(DriverAction::LoseMachine);
             staying = moved_from(world, victim, MOVE_TIME_MAX).await?;
-            world.sleep_random(0..=15_000).await;
+            world.dice().sleep("ms", 0..=15_000).await;
             ask(DriverAction::ReturnMachine);
         }
         Fault::CleanStop => {

@@ -43,7 +43,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 ];
 
 /// One notice. Times are milliseconds after the application runs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Notice {
     machine: usize,
     given_at: u64,
@@ -95,15 +95,63 @@ fn draw(world: &World) -> Vec<Notice> {
                 rng.random_ratio(1, 6).then_some(withdrawn_at)
             },
         };
-        let collides = notices.iter().any(|old| {
-            old.machine == new.machine && old.given_at <= new.back_at && new.given_at <= old.back_at
-        });
-        notices.push(new);
-        if collides || !one_always_stays(&notices, plan.machine_count) {
-            notices.pop();
-        }
+        add_if_possible(&mut notices, new, plan.machine_count);
     }
     notices
+}
+
+fn add_if_possible(notices: &mut Vec<Notice>, new: Notice, machine_count: usize) -> bool {
+    let collides = notices.iter().any(|old| {
+        old.machine == new.machine && old.given_at <= new.back_at && new.given_at <= old.back_at
+    });
+    notices.push(new);
+    let is_possible = !collides && one_always_stays(notices, machine_count);
+    notices.pop_if(|_| !is_possible);
+    is_possible
+}
+
+/// Each notice is a step. They overlap, so all are chosen before the first is given.
+fn choose(world: &World) -> Result<Vec<Notice>, String> {
+    let (dice, drawn, machine_count) = (world.dice(), draw(world), world.plan().machine_count);
+    let mut notices = Vec::new();
+    for index in world.steps(drawn.len()) {
+        dice.action(&["notice"], &"notice")?;
+        let drawn = drawn.get(index).copied().unwrap_or_default();
+        let machine = dice.amount(
+            "machine",
+            1..=machine_count as u64,
+            drawn.machine as u64 + 1,
+        );
+        let given_at = dice.amount("at-ms", 0..=2 * SPAN_MS, drawn.given_at);
+        let deadline = dice.amount(
+            "until-ms",
+            given_at + PERIODS_MS[0]..=3 * SPAN_MS,
+            drawn.deadline,
+        );
+        let new = Notice {
+            machine: machine as usize - 1,
+            given_at,
+            deadline,
+            back_at: dice.amount(
+                "back-ms",
+                deadline + AWAY_MS.0..=deadline + AWAY_MS.1,
+                drawn.back_at,
+            ),
+            withdrawn_at: dice
+                .decide("withdrawn", drawn.withdrawn_at.is_some())
+                .then(|| {
+                    dice.amount(
+                        "withdrawn-ms",
+                        given_at..=deadline,
+                        drawn.withdrawn_at.unwrap_or_default(),
+                    )
+                }),
+        };
+        if !add_if_possible(&mut notices, new, machine_count) {
+            world.skip_step();
+        }
+    }
+    Ok(notices)
 }
 
 /// The nodes cannot know which notice will be withdrawn, so each counts.
@@ -126,7 +174,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     })
     .await;
     let began = Instant::now();
-    let notices = draw(&world).into_iter();
+    let notices = choose(&world)?.into_iter();
     let tasks: Vec<_> = notices
         .map(|notice| spawn_local(give(world.clone(), notice, began)))
         .collect();

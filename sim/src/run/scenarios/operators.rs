@@ -10,20 +10,18 @@ mod apps;
 mod losses;
 mod machines;
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kagero_settings::choices::SyncChoice;
 use kagero_store::Revision;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
 
+pub(super) use self::actions::Action;
 use self::apps::App;
 use super::steps::{leader, wait_for_cluster};
 use crate::checkers::stops::PowerCut;
-use crate::world::{Plan, World};
+use crate::world::{Dice, Plan, World};
 
 /// Coverage counters that must not be zero after a batch of runs.
 pub(super) const REQUIRED_COVERAGE: &[&str] = &[
@@ -100,10 +98,9 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 /// What the operator knows.
-struct Operator {
+pub(super) struct Operator {
     world: World,
-    /// Draws the operator's choices. The world's generator also serves the clients, so its numbers depend on all timing.
-    rng: RefCell<StdRng>,
+    dice: Dice,
     /// The machines that the setting `seeds` names.
     seeds: Vec<String>,
     /// The spare machines that have been in service, and still have their disks.
@@ -120,43 +117,42 @@ struct Operator {
 pub(super) async fn play(world: World) -> turmoil::Result {
     world.allow_container_stops_everywhere();
     wait_for_cluster(&world).await;
-    let mut operator = Operator {
-        seeds: world.machines_in_service()[..world.plan().seed_nodes].to_vec(),
-        retired: BTreeSet::new(),
-        apps: Vec::new(),
-        abandoned_claims: BTreeSet::new(),
-        power_cut: None,
-        rng: RefCell::new(StdRng::seed_from_u64(world.plan().seed)),
-        judged_up_to: 0,
-        world: world.clone(),
-    };
+    let mut operator = Operator::new(&world);
     operator.add_app();
     operator.add_app();
     operator.wait_until_all_is_well().await?;
-    let story = actions::pinned_story(world.plan().seed);
-    for index in 0..ACTION_COUNT {
-        if let Some(story) = story {
-            operator.act_on_voter(story[index]).await?;
-        } else {
+    for _ in world.steps(ACTION_COUNT) {
+        // Only a written list says so.
+        if !operator.dice.decide("at-once", false) {
             operator.pause().await?;
-            operator.act().await?;
         }
-        operator.wait_until_all_is_well().await?;
-        operator.power_cut = None;
+        operator.act().await?;
+        operator.end_action().await?;
     }
     world.record_able_to_serve();
     Ok(())
 }
 
 impl Operator {
-    /// True with a probability of one in `count`.
-    fn one_in(&self, count: u64) -> bool {
-        self.rng.borrow_mut().random_range(1..=count) == 1
+    /// Without applications yet.
+    pub(super) fn new(world: &World) -> Self {
+        Self {
+            seeds: world.machines_in_service()[..world.plan().seed_nodes].to_vec(),
+            retired: BTreeSet::new(),
+            apps: Vec::new(),
+            abandoned_claims: BTreeSet::new(),
+            power_cut: None,
+            dice: Dice::new(world, world.plan().seed),
+            judged_up_to: 0,
+            world: world.clone(),
+        }
     }
 
-    /// A random one of these items.
-    fn choose<T: Clone>(&self, items: &[T]) -> T {
-        items[self.rng.borrow_mut().random_range(0..items.len())].clone()
+    /// Waits until all is well. From then on, the action's power cut excuses no loss.
+    pub(super) async fn end_action(&mut self) -> Result<(), String> {
+        self.wait_until_all_is_well().await?;
+        self.power_cut = None;
+        Ok(())
     }
 
     /// Waits until each node is ready, and each application writes to its volume.
@@ -182,7 +178,7 @@ impl Operator {
 
     /// Most actions follow each other quickly. After a long pause, a power cut must keep the earlier writes.
     async fn pause(&mut self) -> Result<(), String> {
-        let pause_ms = if self.one_in(12) {
+        let pause_ms = if self.dice.one_in("long-pause", 12) {
             60_000..=90_000
         } else {
             0..=4_000

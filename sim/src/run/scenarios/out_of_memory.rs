@@ -23,7 +23,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 
     world.ask_driver(DriverAction::FillMemory(
         leader.clone(),
-        world.random_range(60..=99),
+        world.dice().number("percent", 60..=99),
     ));
     sleep(Duration::from_secs(1)).await;
     for node in world.machines() {

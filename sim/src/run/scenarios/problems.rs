@@ -54,6 +54,16 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
 }
 
+/// A step breaks one of these, or mends it.
+#[derive(Clone, Copy, Debug)]
+enum Switch {
+    WrongSelector,
+    StrayPod,
+    StoreDown,
+}
+
+const SWITCHES: [Switch; 3] = [Switch::WrongSelector, Switch::StrayPod, Switch::StoreDown];
+
 /// What the operator has broken.
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is switched by itself")]
@@ -91,12 +101,14 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.allow_container_stops_everywhere();
     create_database(&world).await?;
     shop.has_database = true;
-    for _ in 0..STEP_COUNT {
+    let dice = world.dice();
+    for _ in world.steps(STEP_COUNT) {
         shop.judge(&world).await?;
-        shop.toggle(&world, world.random_range(0..=2)).await?;
+        shop.toggle(&world, dice.action(&SWITCHES, dice.any(&SWITCHES))?)
+            .await?;
     }
     shop.judge(&world).await?;
-    for (choice, is_broken) in (0..).zip([
+    for (choice, is_broken) in SWITCHES.into_iter().zip([
         shop.has_wrong_selector,
         shop.has_stray_pod,
         shop.is_store_down,
@@ -115,10 +127,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 impl Shop {
-    async fn toggle(&mut self, world: &World, choice: u64) -> turmoil::Result {
+    async fn toggle(&mut self, world: &World, choice: Switch) -> turmoil::Result {
         let api = world.client("n1");
         match choice {
-            0 => {
+            Switch::WrongSelector => {
                 self.has_wrong_selector ^= true;
                 let app = if self.has_wrong_selector {
                     "wbe"
@@ -132,10 +144,10 @@ impl Shop {
                 )
                 .await?;
             }
-            1 if std::mem::take(&mut self.has_stray_pod) => {
+            Switch::StrayPod if std::mem::take(&mut self.has_stray_pod) => {
                 drop(api.delete(&format!("{DEPLOYMENTS}/stray")).await?);
             }
-            1 => {
+            Switch::StrayPod => {
                 self.has_stray_pod = true;
                 let mut stray: Value = serde_json::from_str(
                     &deployment(1).to_string().replace("\"web\"", "\"stray\""),
@@ -143,7 +155,7 @@ impl Shop {
                 stray["spec"]["template"]["spec"]["nodeSelector"] = json!({"disk": "none"});
                 api.post(DEPLOYMENTS, &stray).await?;
             }
-            _ => {
+            Switch::StoreDown => {
                 self.is_store_down ^= true;
                 for name in world.machines() {
                     world
@@ -201,7 +213,7 @@ pub(super) async fn list(world: &World) -> turmoil::Result<Overview> {
 }
 
 /// Simulated nodes have no proxy, so the Ingress is for another controller, which uses the Service.
-async fn create_site(world: &World) -> turmoil::Result {
+pub(super) async fn create_site(world: &World) -> turmoil::Result {
     let api = world.client("n1");
     let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
     api.post(

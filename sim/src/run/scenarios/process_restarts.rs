@@ -13,7 +13,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     deploy(&world, &world.client(&first_leader), POD_COUNT).await?;
     let machines: Vec<String> = world.machines().map(str::to_owned).collect();
-    let first_index = usize::try_from(world.random_range(0..=2)).expect("the index is small");
+    let first_index =
+        usize::try_from(world.dice().number("first", 0..=2)).expect("the index is small");
     let containers_before = world.running_containers();
     for offset in 0..machines.len() {
         let name = &machines[(first_index + offset) % machines.len()];

@@ -42,10 +42,25 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "volumes: a writer killed by the fence",
 ];
 
-const ACTION_COUNT: u64 = 3;
+const ACTION_COUNT: usize = 3;
 /// The most that a lost machine may cost while all works: the interval, the 10 s between two looks at the schedule, and
 /// the upload.
 const LOSS_MS_MAX: u64 = 80_000;
+
+const PAUSE_MS_MAX: u64 = 150_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    LoseNode,
+    RestoreNamespace,
+    RestoreOlderBackup,
+}
+
+const STEPS: [Step; 3] = [
+    Step::LoseNode,
+    Step::RestoreNamespace,
+    Step::RestoreOlderBackup,
+];
 
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
@@ -63,32 +78,33 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let seed = world.plan().seed;
     let mut shop = Shop::new(&world);
     wait_for_cluster(&world).await;
-    let follows = shop.rng.random_ratio(1, 4).to_string();
+    let follows = shop.dice.ratio("follows", 1, 4).to_string();
     shop.install(json!({INTERVAL: "1m", FAILOVER_AFTER: "1m", FOLLOW_PODS: follows}))
         .await?;
     shop.back_up().await?;
     shop.wait_until_all_is_well().await?;
-    for index in 0..ACTION_COUNT {
+    for index in world.steps(ACTION_COUNT) {
         // After a short pause, a restored volume has no backup of its own.
-        let pause_ms_max = if shop.rng.random_ratio(1, 3) {
-            150_000
+        let pause_ms_max = if shop.dice.draw(|rng| rng.random_ratio(1, 3)) {
+            PAUSE_MS_MAX
         } else {
             5_000
         };
-        sleep(Duration::from_millis(
-            shop.rng.random_range(0..pause_ms_max),
-        ))
-        .await;
+        let pause_ms = shop.dice.draw(|rng| rng.random_range(0..pause_ms_max));
+        let pause_ms = shop.dice.amount("after-ms", 0..=PAUSE_MS_MAX, pause_ms);
+        sleep(Duration::from_millis(pause_ms)).await;
         shop.note_backups()?;
         // The first action goes through all ways to lose a machine, seed by seed.
-        match (index, shop.rng.random_range(0..4)) {
-            (0, _) => shop.lose_node(seed).await?,
-            (_, 0) => shop.restore_namespace().await?,
-            (_, 1) => shop.restore_older_backup().await?,
-            _ => {
-                let way = shop.rng.random();
-                shop.lose_node(way).await?;
-            }
+        let (drawn, way) = match (index, shop.dice.draw(|rng| rng.random_range(0..4))) {
+            (0, _) => (Step::LoseNode, seed),
+            (_, 0) => (Step::RestoreNamespace, 0),
+            (_, 1) => (Step::RestoreOlderBackup, 0),
+            _ => (Step::LoseNode, shop.dice.draw(Rng::random)),
+        };
+        match shop.dice.action(&STEPS, &drawn)? {
+            Step::LoseNode => shop.lose_node(way).await?,
+            Step::RestoreNamespace => shop.restore_namespace().await?,
+            Step::RestoreOlderBackup => shop.restore_older_backup().await?,
         }
         shop.wait_until_all_is_well().await?;
         world.allow_backups(NAME, 0..0);

@@ -27,7 +27,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let api = world.client(&leader);
     deploy(&world, &api, POD_COUNT).await?;
     let followers = world.other_machines(&leader);
-    let index = world.random_range(0..=followers.len() as u64 - 1);
+    let index = world
+        .dice()
+        .number("follower", 0..=followers.len() as u64 - 1);
     let lost_machine = &followers[usize::try_from(index).expect("the index is small")];
     // The rollout may place more pods on the machine before it vanishes. Their number is not known yet, so allow for
     // the machine's current pods plus all pods that a rollout can create at once (`maxSurge` + `maxUnavailable`).

@@ -54,7 +54,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     deploy(&world, &api, POD_COUNT).await?;
     wait_for_endpoints(&world, POD_COUNT).await;
     let followers = world.other_machines(&leader);
-    let index = world.random_range(0..=followers.len() as u64 - 1);
+    let index = world
+        .dice()
+        .number("follower", 0..=followers.len() as u64 - 1);
     let lost_machine = &followers[usize::try_from(index).expect("the index is small")];
     world.ask_driver(DriverAction::LoseMachine(lost_machine.clone()));
     world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;

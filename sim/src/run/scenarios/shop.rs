@@ -1,4 +1,4 @@
-//! [`Shop`]: a database with one claim, and what its operator sees and does. `restores` and `copies` play with it.
+//! [`Shop`]: a database with one claim, and what its operator sees and does. `restores`, `copies` and `mixed` play with it.
 
 use std::time::Duration;
 
@@ -8,16 +8,14 @@ use kagero_records::backup_tasks::{TASKS_PATH, Task, TaskCall, TaskNews};
 use kagero_records::backups::{ANSWER, Answer, REQUEST, RestoreRequest};
 use kagero_records::claim_backups::Backup;
 use kagero_store::View;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::operators::wait_for;
 use super::steps::leader;
 pub(super) use crate::checkers::losses::TIME_SLACK_MS;
-use crate::world::World;
-use crate::world::edges::START_UNIX_SECONDS;
+use crate::world::edges::{START_UNIX_SECONDS, VolumeWriter};
+use crate::world::{Dice, World};
 
 pub(super) const KUBE_SYSTEM: &str = "/api/v1/namespaces/kube-system";
 pub(super) const WORKER: &str = "n4";
@@ -32,8 +30,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// What the operator knows.
 pub(super) struct Shop {
     pub(super) world: World,
-    /// The world's generator also serves the clients, so its numbers depend on all timing.
-    pub(super) rng: StdRng,
+    pub(super) dice: Dice,
     /// Where the pod was last seen writing.
     pub(super) machine: String,
     pub(super) folder: String,
@@ -67,7 +64,7 @@ impl Shop {
         world.allow_container_stops_everywhere();
         let shop = Self {
             world: world.clone(),
-            rng: StdRng::seed_from_u64(world.plan().seed),
+            dice: Dice::new(world, world.plan().seed),
             machine: String::new(),
             folder: String::new(),
             well_since: 0,
@@ -159,11 +156,12 @@ impl Shop {
             "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
         });
         api.post(CLAIMS, &claim).await?;
-        let favourite = if self.rng.random() && self.world.plan().tls_worker_count.is_some() {
-            WORKER.to_owned()
-        } else {
-            leader(&self.world).ok_or("there is no leader")?
-        };
+        let favourite =
+            if self.dice.coin("on-worker") && self.world.plan().tls_worker_count.is_some() {
+                WORKER.to_owned()
+            } else {
+                leader(&self.world).ok_or("there is no leader")?
+            };
         let term = json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [favourite]}]});
         let pod = json!({
             "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": term}]}},
@@ -183,9 +181,15 @@ impl Shop {
         Ok(())
     }
 
+    /// The container that writes to the claim, and its machine.
+    pub(super) fn container(&self) -> Option<(&str, VolumeWriter)> {
+        let mut writers = self.world.volume_writers().into_iter();
+        writers.rfind(|(_, writer)| writer.claim == NAME)
+    }
+
     /// The machine and the folder of the pod that writes.
     pub(super) fn writer(&self) -> Option<(String, String)> {
-        let (machine, writer) = self.world.volume_writers().pop()?;
+        let (machine, writer) = self.container()?;
         Some((machine.to_owned(), writer.folder))
     }
 

@@ -79,6 +79,15 @@ pub(super) fn plan(seed: u64, capacity_pools: usize) -> Plan {
     }
 }
 
+/// What the cloud takes.
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    /// A whole capacity pool.
+    Reclaim,
+    /// One machine.
+    Evict,
+}
+
 pub(super) async fn play_days(world: World, days: u32) -> turmoil::Result {
     let tasks = begin(&world, TIMER_PERIOD).await?;
     let pools = world.plan().zones as u64;
@@ -87,22 +96,32 @@ pub(super) async fn play_days(world: World, days: u32) -> turmoil::Result {
     let mean_delay = DAY * RECLAIM_INTERVAL_DAYS as u32 / eviction_count as u32;
     // Unlike the simulation's clock, `scenario_time` includes the skipped hours.
     let mut scenario_time = Duration::ZERO;
+    let dice = world.dice();
     loop {
         let delay = draw_delay(&world, mean_delay);
         scenario_time += delay;
-        if scenario_time >= days * DAY {
+        if !world.begin_step(scenario_time < days * DAY) {
             break;
         }
-        wait_for_next_eviction(&world, delay).await;
+        let delay = dice.amount("after-ms", 0..=u64::MAX, delay.as_millis() as u64);
+        wait_for_next_eviction(&world, Duration::from_millis(delay)).await;
         let number = world.random_range(1..=eviction_count);
-        if number <= pools {
-            let shortage = world.random_range(SHORTAGE_SECONDS.0..=SHORTAGE_SECONDS.1);
-            reclaim_pool(&world, &format!("z{number}"), Duration::from_secs(shortage));
+        let drawn = if number <= pools {
+            Loss::Reclaim
         } else {
-            spawn_local(evict(
-                world.clone(),
-                format!("n{}", 1 + number % MACHINES as u64),
-            ));
+            Loss::Evict
+        };
+        match dice.action(&[Loss::Reclaim, Loss::Evict], &drawn)? {
+            Loss::Reclaim => {
+                let zone = format!("z{}", dice.amount("pool", 1..=pools, number));
+                let shortage = dice.number("seconds", SHORTAGE_SECONDS.0..=SHORTAGE_SECONDS.1);
+                reclaim_pool(&world, &zone, Duration::from_secs(shortage));
+            }
+            Loss::Evict => {
+                let drawn = format!("n{}", 1 + number % MACHINES as u64);
+                let name = dice.select("on", &world.machines_in_service(), &drawn);
+                spawn_local(evict(world.clone(), name));
+            }
         }
     }
     end(&world, tasks).await;
@@ -122,7 +141,9 @@ pub(super) async fn play_quiet_day(world: World) -> turmoil::Result {
     const TELLING_TIME: Duration = Duration::from_secs(90);
     play_days(world.clone(), 1).await?;
     let tasks = start_tasks(&world, TIMER_PERIOD);
-    let shortage = world.random_range(SHORTAGE_SECONDS.0..=SHORTAGE_SECONDS.1);
+    let shortage = world
+        .dice()
+        .number("seconds", SHORTAGE_SECONDS.0..=SHORTAGE_SECONDS.1);
     reclaim_pool(&world, "z1", Duration::from_secs(shortage));
     end(&world, tasks).await;
     // Only a message about the past can follow an empty list.

@@ -157,7 +157,7 @@ fn storm_plan(seed: u64, shape: fn(u8) -> ScheduleShape, time_limit: Duration) -
 /// For half of the seeds, makes the Raft log and the watch history so small that the thousand writes of a storm
 /// overflow them many times. The other seeds use the default limits. The limits come from a separate random generator,
 /// so they do not affect the run's other random choices.
-fn maybe_shrink_limits(plan: Plan) -> Plan {
+pub(super) fn maybe_shrink_limits(plan: Plan) -> Plan {
     let mut rng = StdRng::seed_from_u64(plan.seed ^ LIMITS_SEED_SALT);
     if rng.random::<bool>() {
         return plan;

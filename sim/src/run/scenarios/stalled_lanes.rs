@@ -48,7 +48,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         stall_alone(&world, &first_leader, lane).await?;
     }
     world.allow_container_stops_everywhere();
-    for _ in 0..RANDOM_STALLS {
+    for _ in world.steps(RANDOM_STALLS) {
+        world.dice().action(&["stall"], &"stall")?;
         stall_among_faults(&world).await;
     }
     wait_for_all_pods(&world, ORDINARY_PODS).await;
@@ -89,16 +90,17 @@ async fn stall_among_faults(world: &World) {
     let others = world.other_machines(&leader);
     // Half of the stalls are the leader's.
     let index = world.random_range(0..=2 * others.len() as u64 - 1) as usize;
-    let machine = others.get(index).unwrap_or(&leader);
-    let lane = Lane::ALL[world.random_range(0..=Lane::ALL.len() as u64 - 1) as usize];
+    let (dice, machines) = (world.dice(), world.machines_in_service());
+    let machine = dice.select("on", &machines, others.get(index).unwrap_or(&leader));
+    let lane = dice.pick("lane", &Lane::ALL);
     let stall = async {
         world.ask_driver(DriverAction::Stall(machine.clone(), lane));
-        world.sleep_random(100..=stall_ms_max(lane)).await;
+        dice.sleep("ms", 100..=stall_ms_max(lane)).await;
         world.ask_driver(DriverAction::EndStall(machine.clone(), lane));
     };
     // After two elections, the same node may lead again before its stalled lane has noticed anything.
     let faults = async {
-        for _ in 0..world.random_range(0..=2) {
+        for _ in 0..dice.number("elections", 0..=2) {
             delete_random_pod(world).await;
             let victim = super::steps::leader(world).unwrap_or_else(|| leader.clone());
             world.ask_driver(DriverAction::CutOff(victim.clone()));

@@ -31,7 +31,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         .collect();
     check_workers(&world, &workers).await?;
 
-    let index = usize::try_from(world.random_range(0..=2)).expect("the index is small");
+    let index = usize::try_from(world.dice().number("voter", 0..=2)).expect("the index is small");
     let lost_machine = voters[index].clone();
     world.ask_driver(DriverAction::LoseMachine(lost_machine.clone()));
     wait_until(&world, "a standby in the lost voter's place", async || {

@@ -107,7 +107,7 @@ async fn lose_majority(world: &World) -> turmoil::Result {
     delete_random_pods(world).await;
     let survivor = wait_until(world, "one leader", async || leader(world)).await;
     let others = world.other_machines(&survivor);
-    let is_first_only_cut_off = world.random_range(0..=1) == 1;
+    let is_first_only_cut_off = world.dice().coin("cut-off");
     lose_machines(world, &others, is_first_only_cut_off);
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
     // The survivor may need some seconds to notice that there is no leader.
@@ -167,7 +167,7 @@ async fn cut_off_a_worker(world: &World) -> String {
         let members = nodes_in_role(&api, &["leader", "voter", "learner"]).await?;
         let workers = world.plan().machine_names().into_iter();
         let mut workers = workers.filter(|name| !members.contains(name));
-        let index = world.random_range(0..=1);
+        let index = world.dice().number("worker", 0..=1);
         workers.nth(usize::try_from(index).expect("the number is 0 or 1"))
     })
     .await;

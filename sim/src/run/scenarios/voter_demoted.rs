@@ -24,7 +24,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     deploy(&world, &api, POD_COUNT).await?;
 
     let old_voter =
-        &voters[usize::try_from(world.random_range(0..=2)).expect("the index is small")];
+        &voters[usize::try_from(world.dice().number("voter", 0..=2)).expect("the index is small")];
     world.allow_container_stops(old_voter);
     world.ask_driver(DriverAction::CutOff(old_voter.clone()));
     wait_until(&world, "a standby in the voter's place", async || {

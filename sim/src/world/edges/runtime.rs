@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use kagero_agent::{
     ContainerRecord, ContainerSpec, ContainerState, Inventory, Leases, Limits, MountSource, PodRef,
-    PodUsage, SandboxRecord, SandboxSpec, Volume, VolumeContent,
+    PodUsage, SandboxRecord, SandboxSpec, Usage, Volume, VolumeContent,
 };
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
@@ -24,6 +24,8 @@ use kagero_env::runtime::{
     StartError, StartedContainer, StartedSandbox, StopError, VersionError, VolumeError,
 };
 use kagero_env::volumes::{FolderDisk as _, VolumeStore};
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::claim_phase::parse_folder_name;
 use rand::Rng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
@@ -99,19 +101,31 @@ impl FakeRuntime {
     }
 }
 
-/// The first of these volumes that belongs to a claim: its name, and its folder's name.
-fn claimed_folder(volumes: &[Volume]) -> Option<(&str, &str)> {
+/// The first of these volumes that belongs to a claim: the claim's name, and its folder's name.
+fn claimed_folder(volumes: &[Volume]) -> Option<(String, &str)> {
     volumes.iter().find_map(|volume| match &volume.content {
-        VolumeContent::Folder { path } => Some((&*volume.name, path.strip_prefix(STORAGE_DIR)?)),
+        VolumeContent::Folder { path } => {
+            let folder = path.strip_prefix(STORAGE_DIR)?;
+            // The claims of all tenants have the same names.
+            let is_tenants = |claim: &ObjectKey| claim.namespace.starts_with("tenant-");
+            let claim = parse_folder_name(folder).map(|(claim, ..)| {
+                if is_tenants(&claim) {
+                    claim.to_string()
+                } else {
+                    claim.name
+                }
+            });
+            Some((claim.unwrap_or_else(|| volume.name.clone()), folder))
+        }
         _ => None,
     })
 }
 
 /// The same for a mount of the storage driver. Scenarios mount a disk at `/NAME`.
-fn mounted_disk(spec: &ContainerSpec) -> Option<(&str, &str)> {
+fn mounted_disk(spec: &ContainerSpec) -> Option<(String, &str)> {
     spec.mounts.iter().find_map(|mount| match &mount.source {
         MountSource::HostPath { path, .. } if path.starts_with(MOUNTS) => {
-            Some((mount.target.strip_prefix('/')?, path.as_str()))
+            Some((mount.target.strip_prefix('/')?.to_owned(), path.as_str()))
         }
         _ => None,
     })
@@ -190,7 +204,7 @@ impl ContainerRuntime for FakeRuntime {
             && !self.machine.folders().exists(folder)
         {
             return Err(VolumeError::Write {
-                volume: volume.to_owned(),
+                volume,
                 reason: format!("the folder {folder} of its PersistentVolume is gone"),
             });
         }
@@ -256,7 +270,8 @@ impl ContainerRuntime for FakeRuntime {
             }
             let disk = mounted_disk(spec);
             assert!(
-                disk.is_none_or(|(_, folder)| contents.mounts.contains_key(folder)),
+                disk.as_ref()
+                    .is_none_or(|(_, folder)| contents.mounts.contains_key(*folder)),
                 "{} starts without its disk",
                 spec.pod.name
             );
@@ -283,7 +298,7 @@ impl ContainerRuntime for FakeRuntime {
             {
                 let writer = VolumeWriter {
                     pod: spec.pod.clone(),
-                    claim: claim.to_owned(),
+                    claim,
                     folder: folder.to_owned(),
                 };
                 contents.writers.insert(id.clone(), writer);
@@ -398,7 +413,20 @@ impl ContainerRuntime for FakeRuntime {
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
         self.wait_while_paused().await;
-        Ok(Vec::new())
+        Ok(self.machine.with(|contents| {
+            let usage = |(id, cpu_nanos): (&String, &u64)| {
+                let record = contents.containers.get(id)?;
+                let usage = Usage {
+                    cpu_nanos: *cpu_nanos,
+                    memory_bytes: 1 << 20,
+                };
+                Some(PodUsage {
+                    uid: record.pod.uid.clone(),
+                    containers: [(record.name.clone(), usage)].into(),
+                })
+            };
+            contents.cpu_nanos.iter().filter_map(usage).collect()
+        }))
     }
 }
 

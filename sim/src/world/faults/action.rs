@@ -64,6 +64,33 @@ pub enum DriverAction {
 }
 
 impl DriverAction {
+    /// The machines that it names.
+    pub fn machines(&self) -> Vec<&String> {
+        match self {
+            Self::Split(names) | Self::HealSplit(names) => names.iter().collect(),
+            Self::CutLink(one, other) | Self::HealLink(one, other) => vec![one, other],
+            Self::AnnounceTermination(name, _)
+            | Self::WithdrawTermination(name)
+            | Self::LoseMachine(name)
+            | Self::ReturnMachine(name)
+            | Self::RestartProcess(name)
+            | Self::StartNextProcess(name)
+            | Self::EndProcess(name)
+            | Self::CutOff(name)
+            | Self::Mute(name)
+            | Self::Deafen(name)
+            | Self::Heal(name)
+            | Self::Slow(name, _)
+            | Self::Pause(name)
+            | Self::Resume(name)
+            | Self::Stall(name, _)
+            | Self::EndStall(name, _)
+            | Self::FillMemory(name, _)
+            | Self::Skew(name, ..)
+            | Self::CorrectClock(name, _) => vec![name],
+        }
+    }
+
     /// The name of the counter that counts how often this fault was injected; `None` for an action that ends a fault.
     pub fn counter_name(&self) -> Option<&'static str> {
         Some(match self {

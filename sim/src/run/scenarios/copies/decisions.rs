@@ -7,7 +7,6 @@ use kagero_records::backups::{RestoreReport, RestoreRequest};
 use kagero_records::losses::{LOST_WRITES, Loss};
 use kagero_records::problems::{Overview, PATH, Problem, Reason};
 use kagero_resource::cache::storage::USE_FOLDER;
-use rand::Rng;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -83,7 +82,7 @@ impl Story {
         }
         let backup = self.newest_backup();
         if let Some(Rollback { number, .. }) = self.rolled_back.clone().filter(|_| is_outdated)
-            && (backup.is_none() || self.shop.rng.random())
+            && (backup.is_none() || self.shop.dice.coin("discards"))
         {
             self.world.choose_data(NAME, number);
             return self.discard().await;

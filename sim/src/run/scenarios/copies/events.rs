@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use kagero_records::claim_backups::FOLDER;
-use rand::Rng;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -26,7 +25,7 @@ const MARK_TIME: Duration = Duration::from_secs(2);
 const EPOCHS_FOLDER: &str = "generations/";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Event {
+pub(in super::super) enum Event {
     Notice,
     Rollback,
     Loss,
@@ -47,7 +46,7 @@ pub(super) const EVENTS: [Event; 8] = [
 ];
 
 impl Story {
-    pub(super) async fn play_event(&mut self, event: Event) -> turmoil::Result {
+    pub(in super::super) async fn play_event(&mut self, event: Event) -> turmoil::Result {
         self.count(&format!("{event:?}"));
         match event {
             Event::Notice => self.evict().await,
@@ -80,9 +79,9 @@ impl Story {
     }
 
     /// Any machine but the database's.
-    fn other_machine(&mut self) -> String {
-        let mut others = self.world.other_machines(&self.shop.machine);
-        others.swap_remove(self.shop.rng.random_range(0..others.len()))
+    fn other_machine(&self) -> String {
+        let others = self.world.other_machines(&self.shop.machine);
+        self.shop.dice.pick("other", &others)
     }
 
     /// A worker has no access to the store of its own, so its volumes do not move.
@@ -112,7 +111,7 @@ impl Story {
         }
         // Nothing saves a worker's volume that asks only to follow.
         let is_saved = self.sort != Sort::Follow || name != WORKER;
-        if !is_saved || self.shop.rng.random_ratio(1, 4) {
+        if !is_saved || self.shop.dice.ratio("keeps-disk", 1, 4) {
             self.boot(&name).await;
             return Ok(());
         }
@@ -130,7 +129,7 @@ impl Story {
             .trace_line(&format!("the disk of {name} is gone"));
         self.world.machine(name).erase_disk();
         self.images.remove(name);
-        if !self.is_single() && self.shop.rng.random() {
+        if !self.is_single() && self.shop.dice.coin("deletes-node") {
             self.shop
                 .change(&format!("/api/v1/nodes/{name}"), None)
                 .await?;
@@ -145,7 +144,7 @@ impl Story {
         let name = self.shop.machine.clone();
         let must_fail_over = has_condition(&self.shop.claim(), "kagero.dev/Failover")
             && self.newest_backup().is_some();
-        let keeps_disk = self.sort == Sort::Failover && self.shop.rng.random();
+        let keeps_disk = self.sort == Sort::Failover && self.shop.dice.coin("keeps-disk");
         self.allow_loss();
         self.inject(LoseMachine, &name).await;
         if must_fail_over {
@@ -156,7 +155,7 @@ impl Story {
             return self.replace_machine(&name).await;
         }
         self.boot(&name).await;
-        if must_fail_over && self.shop.rng.random() {
+        if must_fail_over && self.shop.dice.coin("takes-folder-back") {
             let folder = self.shop.folder.clone();
             self.wait_until_all_is_well().await?;
             self.judge_losses().await?;
@@ -180,7 +179,7 @@ impl Story {
 
     /// The provider puts an image back. On another machine than the database's, that may revive an old folder.
     async fn roll_back(&mut self) -> turmoil::Result {
-        let is_holder = self.is_single() || self.shop.rng.random_ratio(3, 4);
+        let is_holder = self.is_single() || self.shop.dice.ratio("holder", 3, 4);
         let name = if is_holder {
             self.shop.machine.clone()
         } else {
@@ -240,7 +239,10 @@ impl Story {
             .copy_disk_from(world.machine(&self.shop.machine));
         world.bucket().set_failures(TWIN, 0);
         self.boot(TWIN).await;
-        sleep(Duration::from_secs(self.shop.rng.random_range(60..150))).await;
+        sleep(Duration::from_secs(
+            self.shop.dice.number("seconds", 60..=149),
+        ))
+        .await;
         self.inject(LoseMachine, TWIN).await;
         if world
             .machine(TWIN)
@@ -269,11 +271,7 @@ impl Story {
         let cordon =
             |is_cordoned| shop.change(&node, Some(json!({"spec": {"unschedulable": is_cordoned}})));
         cordon(true).await?;
-        let (_, writer) = self
-            .world
-            .volume_writers()
-            .pop()
-            .ok_or("the writer has stopped")?;
+        let (_, writer) = shop.container().ok_or("the writer has stopped")?;
         let pod = writer.pod.name;
         let eviction =
             json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}});
@@ -294,7 +292,7 @@ impl Story {
         self.world.bucket().empty();
         if self.is_single() {
             self.shop.save_state().await?;
-        } else if self.sort == Sort::Follow || self.shop.rng.random() {
+        } else if self.sort == Sort::Follow || self.shop.dice.coin("unnoticed") {
             return Ok(());
         }
         wait_for(&self.world, "a new backup", async || {

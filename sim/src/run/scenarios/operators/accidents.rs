@@ -74,7 +74,7 @@ impl Operator {
     /// `name`, and each other machine with a probability of one in `count`.
     fn some_with(&self, name: &str, count: u64) -> Vec<String> {
         let mut machines = self.world.machines_in_service();
-        machines.retain(|other| self.one_in(count) || other == name);
+        machines.retain(|other| self.dice.one_in("too", count) || other == name);
         machines
     }
 
@@ -93,20 +93,21 @@ impl Operator {
         let mut followers = self.wait_for_voters().await?;
         let leader = leader(&self.world);
         followers.retain(|voter| Some(voter) != leader.as_ref());
-        if !followers.is_empty() && self.one_in(3) {
-            let survivor = [self.choose(&followers)];
+        if !followers.is_empty() && self.dice.one_in("survivor-lags", 3) {
+            let survivor = [self.dice.pick("survivor", &followers)];
             let mut others = machines.to_vec();
             others.retain(|other| !survivor.contains(other));
             self.inject(DriverAction::CutOff, &survivor).await;
             self.kill(&others).await;
             self.inject(DriverAction::Heal, &survivor).await;
         } else {
-            self.kill(&self.some_with(name, self.choose(&[1, 2, 2])))
+            self.kill(&self.some_with(name, self.dice.pick("others-one-in", &[1, 2, 2])))
                 .await;
         }
-        if self.one_in(3) {
+        if self.dice.one_in("twice", 3) {
             self.world.sleep_random(0..=4_000).await;
-            self.kill(&self.some_with(&self.choose(machines), 2)).await;
+            self.kill(&self.some_with(&self.dice.pick("second", machines), 2))
+                .await;
         }
         Ok(())
     }
@@ -114,7 +115,7 @@ impl Operator {
     async fn kill(&self, victims: &[String]) {
         self.write_lease().await;
         self.inject(DriverAction::EndProcess, victims).await;
-        let pause_ms_max = self.choose(&[0, 1_000, 5_000]);
+        let pause_ms_max = self.dice.pick("pause-ms-max", &[0, 1_000, 5_000]);
         join_all(victims.chunks(1).map(async |victim| {
             self.world.sleep_random(0..=pause_ms_max).await;
             self.inject(DriverAction::RestartProcess, victim).await;
@@ -132,7 +133,7 @@ impl Operator {
         }
         self.write_lease().await;
         self.cut_power(&name).await;
-        if self.one_in(2) {
+        if self.dice.one_in("erases-disk", 2) {
             self.give_up_all_data(&name);
             self.world.machine(&name).erase_disk();
         }
@@ -146,8 +147,10 @@ impl Operator {
         self.wait_until_all_is_well().await?;
         self.wait_for_voters().await?;
         let machines = self.world.machines_in_service();
-        if self.one_in(3) {
-            return self.fail_one_of_two(self.choose(&machines)).await;
+        if self.dice.one_in("one-fails", 3) {
+            return self
+                .fail_one_of_two(self.dice.pick("fails", &machines))
+                .await;
         }
         self.cut_all_power(&machines).await;
         Ok(())
@@ -160,7 +163,7 @@ impl Operator {
         machines: &[String],
     ) -> Result<(), String> {
         self.wait_for_voters().await?;
-        if self.one_in(3) {
+        if self.dice.one_in("clean", 3) {
             self.shut_down(name).await?;
         } else {
             self.cut_power(name).await;
@@ -182,7 +185,7 @@ impl Operator {
     /// All machines lose their power at once: just after an answer, while one writes to its disk, or soon after their
     /// processes have died in a write. Sometimes they lose it a second time while the cluster comes back.
     pub(super) async fn black_out(&mut self, machines: &[String]) {
-        if self.one_in(2) {
+        if self.dice.one_in("after-write", 2) {
             self.write_and_cut_power(machines).await;
         } else {
             self.set_stalled(machines, true);
@@ -190,7 +193,7 @@ impl Operator {
             self.wait_for_moment(DISK_WRITE_TIMEOUT, || machines.iter().any(is_writing))
                 .await;
             self.world.sleep_random(0..=200).await;
-            if self.one_in(3) {
+            if self.dice.one_in("after-crash", 3) {
                 self.power_cut = Some(PowerCut {
                     at: self.world.elapsed(),
                     follows_crash: true,
@@ -201,7 +204,7 @@ impl Operator {
             }
             self.cut_all_power(machines).await;
         }
-        if self.one_in(4) {
+        if self.dice.one_in("twice", 4) {
             self.world.sleep_random(0..=10_000).await;
             self.cut_all_power(machines).await;
         }
@@ -214,8 +217,8 @@ impl Operator {
         self.world.count(SYNCED_KEPT, u64::from(is_synced));
     }
 
-    /// Switches off and on again. All voters are among `machines`.
-    pub(super) async fn cut_all_power(&mut self, machines: &[String]) {
+    /// Switches off and on again. A majority of the voters is among `machines`.
+    pub(in super::super) async fn cut_all_power(&mut self, machines: &[String]) {
         self.power_cut
             .get_or_insert(PowerCut::new(self.world.elapsed()));
         self.inject(DriverAction::LoseMachine, machines).await;
@@ -228,10 +231,10 @@ impl Operator {
         &mut self,
         machines: &[String],
     ) -> Result<(), String> {
-        let voter = self.choose(&self.wait_for_voters().await?);
-        if machines.len() > FAULT_TOLERANT_SIZE && self.one_in(3) {
+        let voter = self.dice.pick("leaves", &self.wait_for_voters().await?);
+        if machines.len() > FAULT_TOLERANT_SIZE && self.dice.one_in("notice", 3) {
             self.inject(announce, &[voter]).await;
-        } else if machines.len() >= FAULT_TOLERANT_SIZE && self.one_in(2) {
+        } else if machines.len() >= FAULT_TOLERANT_SIZE && self.dice.one_in("restart-all", 2) {
             try_join_all(machines.iter().map(|name| self.restart(name))).await?;
         } else {
             let stays = machines.iter().find(|name| **name != voter);
@@ -244,10 +247,11 @@ impl Operator {
         let leader = self.wait_for_leader().await?;
         let (side, stalled) = (
             self.some_with(&leader, 4),
-            self.some_with(&self.choose(machines), 4),
+            self.some_with(&self.dice.pick("stalled", machines), 4),
         );
         let groups = [side, stalled, Vec::new()];
-        self.set_stalled(&self.choose(&groups), true);
+        let group = self.dice.pick("stalls", &[0, 1, 2]);
+        self.set_stalled(&groups[group], true);
         let is_changing = || {
             let views = self.world.cluster_views();
             views

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use rand::Rng;
 use tokio::time::sleep;
 
-use super::{ACTION_COUNT, MACHINES_MAX, Operator, wait_for};
+use super::{MACHINES_MAX, Operator, wait_for};
 use crate::world::DriverAction;
 
 /// The shortest notice that the clouds give.
@@ -16,7 +17,7 @@ pub(super) const FAULT_TOLERANT_SIZE: usize = 3;
 const APPS_MAX: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(in super::super) enum Action {
     Restart,
     Reboot,
     Roll,
@@ -41,13 +42,6 @@ pub(super) enum Action {
     FillDisk,
 }
 
-/// The actions of a seed in `tests/simulation/pinned.rs`, which must not change with the table of actions. They follow
-/// each other without a pause, and each hits a voter.
-pub(super) fn pinned_story(seed: u64) -> Option<[Action; ACTION_COUNT]> {
-    use Action::{Destroy, Grow, PowerCut};
-    (seed == 192).then_some([PowerCut, PowerCut, Destroy, Destroy, Grow])
-}
-
 impl Action {
     /// Whether it may begin by taking the chosen machine away from the others.
     fn takes_one_machine(self) -> bool {
@@ -67,12 +61,12 @@ impl Action {
 }
 
 impl Operator {
-    /// The actions that are possible now, each with its name. One that is listed twice is twice as likely.
-    fn possible_actions(&self) -> Vec<(Action, &'static str)> {
+    /// Each action with its name, its weight, and whether it is possible now.
+    fn table(&self) -> Vec<(Action, &'static str, usize, bool)> {
         let size = self.world.machines_in_service().len();
         let has_spare = !self.world.spare_machines().is_empty();
         let is_tolerant = size >= FAULT_TOLERANT_SIZE;
-        let table = [
+        vec![
             (Action::Restart, "restart", 1, true),
             (Action::Reboot, "reboot", 1, true),
             (Action::Roll, "roll", 1, size > 1),
@@ -105,41 +99,51 @@ impl Operator {
             ),
             (Action::StallDisks, "stalled disks", 2, true),
             (Action::FillDisk, "full disk", 1, true),
-        ];
-        let possible = table.into_iter().filter(|(.., is_possible)| *is_possible);
-        possible
-            .flat_map(|(action, name, weight, _)| std::iter::repeat_n((action, name), weight))
-            .collect()
+        ]
     }
 
-    /// Carries out a random action.
+    /// The action's name, if it is possible now.
+    pub(in super::super) fn name_if_possible(&self, action: Action) -> Option<&'static str> {
+        let mut table = self.table().into_iter();
+        table.find_map(|(other, name, _, is_possible)| {
+            (other == action && is_possible).then_some(name)
+        })
+    }
+
+    /// Chooses an action and its machine, and carries it out.
     pub(super) async fn act(&mut self) -> Result<(), String> {
-        let action = self.choose(&self.possible_actions());
-        let machines = self.world.machines_in_service();
+        let (table, dice) = (self.table(), &self.dice);
+        let known: Vec<Action> = table.iter().map(|row| row.0).collect();
+        let possible = table.iter().filter(|(.., is_possible)| *is_possible);
+        let weighted =
+            possible.flat_map(|(action, _, weight, _)| std::iter::repeat_n(*action, *weight));
+        let action = dice.action(&known, dice.any(&weighted.collect::<Vec<_>>()))?;
+        let mut machines = self.world.machines_in_service();
         // A machine with a volume is the more interesting target.
-        let name = if self.one_in(2) {
-            self.choose(&self.apps).machine
+        let drawn = if dice.draw(|rng| rng.random_range(1..=2_u64)) == 1 {
+            dice.any(&self.apps).machine.clone()
         } else {
-            self.choose(&machines)
+            dice.any(&machines).clone()
         };
+        // Only a written list says so.
+        if dice.decide("voter", false) {
+            let voters = wait_for(&self.world, "the voters", async || self.voters().await).await?;
+            machines.retain(|name| voters.contains(name));
+        }
+        let name = dice.select("on", &machines, &drawn);
         self.carry_out(action, name).await
     }
 
-    /// Carries out this action on a machine that has a vote.
-    pub(super) async fn act_on_voter(&mut self, action: Action) -> Result<(), String> {
-        let mut voters = wait_for(&self.world, "the voters", async || self.voters().await).await?;
-        voters.retain(|voter| self.world.machines_in_service().contains(voter));
-        let mut possible = self.possible_actions().into_iter();
-        let named = possible.find(|(other, _)| *other == action);
-        let named = named.ok_or_else(|| format!("{action:?} is not possible"))?;
-        self.carry_out(named, self.choose(&voters)).await
-    }
-
-    async fn carry_out(
+    /// Skips the step if the action is impossible.
+    pub(in super::super) async fn carry_out(
         &mut self,
-        (action, action_name): (Action, &str),
+        action: Action,
         name: String,
     ) -> Result<(), String> {
+        let Some(action_name) = self.name_if_possible(action) else {
+            self.world.skip_step();
+            return Ok(());
+        };
         let machines = self.world.machines_in_service();
         let counter = format!("operator: {action_name}");
         self.world.count(&counter, 1);
@@ -161,7 +165,7 @@ impl Operator {
             }
             Action::RebootAll => self.reboot_all(&machines).await?,
             Action::PowerCut => self.black_out(&machines).await,
-            Action::Crash if self.one_in(2) => {
+            Action::Crash if self.dice.one_in("process-only", 2) => {
                 self.inject(DriverAction::RestartProcess, &[name]).await;
             }
             Action::Crash => {
@@ -175,7 +179,7 @@ impl Operator {
             }
             Action::Evict => {
                 self.evict(&name).await?;
-                if machines.len() > 1 && self.one_in(2) {
+                if machines.len() > 1 && self.dice.one_in("erases-disk", 2) {
                     self.give_up_pinned_data(&name);
                     self.world.machine(&name).erase_disk();
                 }
@@ -208,7 +212,7 @@ impl Operator {
 
     /// Restarts or reboots one machine after the other. Waits only for the gate.
     async fn roll(&self, machines: &[String]) -> Result<(), String> {
-        let should_reboot = self.one_in(3);
+        let should_reboot = self.dice.one_in("reboots", 3);
         for name in machines {
             self.wait_at_gate(name).await?;
             if should_reboot {
@@ -224,11 +228,11 @@ impl Operator {
 
     /// Shuts all machines down, at once or some seconds apart, sometimes after a notice for all of them.
     async fn reboot_all(&self, machines: &[String]) -> Result<(), String> {
-        if self.one_in(4) {
+        if self.dice.one_in("notice", 4) {
             self.inject(announce, machines).await;
             self.world.sleep_random(1_000..=10_000).await;
         }
-        let spread_ms = self.choose(&[0, 500, 5_000, 20_000]);
+        let spread_ms = self.dice.pick("spread-ms", &[0, 500, 5_000, 20_000]);
         let shut_down = async |name: &String| {
             self.world.sleep_random(0..=spread_ms).await;
             self.shut_down(name).await
@@ -248,7 +252,7 @@ impl Operator {
     /// Installs another application. Sometimes the power fails while the application gets its volume.
     async fn install(&mut self, machines: &[String]) {
         self.add_app();
-        if self.one_in(2) {
+        if self.dice.one_in("power-cut", 2) {
             self.apply_newest_app().await;
             self.world.sleep_random(0..=2_000).await;
             self.cut_all_power(machines).await;
@@ -258,12 +262,12 @@ impl Operator {
     /// Switches machines on after some seconds, in random order.
     pub(super) async fn switch_on_later(&self, machines: &[String]) {
         // Longer than a client's request may take, so that no client sees the state both before and after a loss.
-        let off_ms_max = self.choose(&[5_000, 5_000, 40_000]);
+        let off_ms_max = self.dice.pick("off-ms-max", &[5_000, 5_000, 40_000]);
         self.world.sleep_random(3_000..=off_ms_max).await;
-        let spread_ms = self.choose(&[0, 1_000, 5_000]);
+        let spread_ms = self.dice.pick("spread-ms", &[0, 1_000, 5_000]);
         let mut waiting = machines.to_vec();
         while !waiting.is_empty() {
-            let name = self.choose(&waiting);
+            let name = self.dice.pick("order", &waiting);
             waiting.retain(|other| *other != name);
             self.switch_on(&name).await;
             self.world.sleep_random(0..=spread_ms).await;
@@ -274,7 +278,9 @@ impl Operator {
     async fn evict(&self, name: &str) -> Result<(), String> {
         self.inject(announce, &[name.to_owned()]).await;
         sleep(NOTICE).await;
-        if self.world.machines_in_service().len() >= FAULT_TOLERANT_SIZE && self.one_in(2) {
+        if self.world.machines_in_service().len() >= FAULT_TOLERANT_SIZE
+            && self.dice.one_in("power-cut", 2)
+        {
             self.cut_power(name).await;
             return Ok(());
         }
@@ -283,13 +289,13 @@ impl Operator {
 
     /// Removes a machine for good, after an eviction or a plain shutdown.
     async fn remove_machine(&mut self, name: &str) -> Result<(), String> {
-        if self.one_in(2) {
+        if self.dice.one_in("notice", 2) {
             self.evict(name).await?;
         } else {
             self.shut_down(name).await?;
         }
         self.give_up_pinned_data(name);
-        let keeps_disk = !self.one_in(3);
+        let keeps_disk = !self.dice.one_in("loses-disk", 3);
         self.retire(name, keeps_disk);
         Ok(())
     }

@@ -35,7 +35,7 @@ impl Operator {
         self.apps.push(App {
             name: format!("app{}", self.apps.len() + 1),
             is_stateful_set: self.apps.len().is_multiple_of(2),
-            follows: has_object_store && !self.one_in(4),
+            follows: has_object_store && !self.dice.one_in("pinned", 4),
             claim_uid: String::new(),
             machine: String::new(),
         });
@@ -73,7 +73,14 @@ impl Operator {
 
     /// `kubectl rollout restart` for a random application.
     pub(super) async fn redeploy(&self) -> Result<(), String> {
-        let (app, world) = (self.choose(&self.apps), &self.world);
+        let (names, world): (Vec<_>, _) =
+            (self.apps.iter().map(|app| &app.name).collect(), &self.world);
+        let name = self.dice.pick("app", &names);
+        let app = self
+            .apps
+            .iter()
+            .find(|app| app.name == *name)
+            .ok_or("no such application")?;
         let annotations = json!({ "restarted-at": world.elapsed().as_millis().to_string() });
         let change =
             json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } });

@@ -96,15 +96,15 @@ impl Operator {
     /// settings before the operator corrects them.
     pub(super) async fn add_machine(&mut self) -> Result<(), String> {
         let retired: Vec<String> = self.retired.iter().cloned().collect();
-        let name = if retired.is_empty() || self.one_in(3) {
-            self.choose(&self.world.spare_machines())
+        let name = if retired.is_empty() || self.dice.one_in("fresh", 3) {
+            self.dice.pick("adds", &self.world.spare_machines())
         } else {
-            self.choose(&retired)
+            self.dice.pick("adds", &retired)
         };
         let has_old_disk = self.retired.remove(&name);
         self.world.count(OLD_DISK_RETURNS, u64::from(has_old_disk));
         self.world.put_into_service(&name);
-        if has_old_disk && self.one_in(2) {
+        if has_old_disk && self.dice.one_in("old-seeds", 2) {
             self.switch_on(&name).await;
             self.world.sleep_random(5_000..=20_000).await;
             self.write_seeds();
@@ -116,7 +116,7 @@ impl Operator {
             self.switch_on(&name).await;
         }
         self.wait_until_ready(&name).await?;
-        if self.seeds.len() < SEEDS_MAX && self.one_in(2) {
+        if self.seeds.len() < SEEDS_MAX && self.dice.one_in("becomes-seed", 2) {
             self.seeds.push(name);
             self.write_seeds();
         }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use kagero_records::backup_tasks::Task;
 use kagero_records::backups::RestoreReport;
-use rand::Rng;
 use tokio::time::sleep;
 
 use crate::run::scenarios::shop::{NAME, NAMESPACE, Shop, TIME_SLACK_MS, number_of, request};
@@ -14,7 +13,7 @@ const OUTAGE: Duration = Duration::from_secs(20);
 
 impl Shop {
     /// A deleted claim ends with a backup, so this loses nothing.
-    pub(super) async fn restore_namespace(&mut self) -> turmoil::Result {
+    pub(in super::super) async fn restore_namespace(&mut self) -> turmoil::Result {
         self.count("namespace deleted");
         self.save_state().await?;
         self.change(&format!("/api/v1/namespaces/{NAMESPACE}"), None)
@@ -25,7 +24,7 @@ impl Shop {
     }
 
     /// This leaves a newer backup, which no later action may bring back.
-    pub(super) async fn restore_older_backup(&mut self) -> turmoil::Result {
+    pub(in super::super) async fn restore_older_backup(&mut self) -> turmoil::Result {
         self.count("an older backup");
         let (older, saved) = (self.back_up().await?, self.saved);
         sleep(Duration::from_millis(2 * TIME_SLACK_MS)).await;
@@ -43,8 +42,8 @@ impl Shop {
 
     /// Half of the restores meet an outage of the store, and may be repeated after it.
     async fn restore(&mut self, task: Task) -> turmoil::Result {
-        if self.rng.random() {
-            let delay = Duration::from_millis(self.rng.random_range(0..6_000));
+        if self.dice.coin("outage") {
+            let delay = Duration::from_millis(self.dice.number("outage-after-ms", 0..=5_999));
             let outage = async {
                 sleep(delay).await;
                 self.set_store_failures(100);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use kagero_records::volume_leases::FAILOVER_AFTER;
-use rand::Rng;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -46,13 +45,12 @@ enum Twist {
 
 type Fault = fn(String) -> DriverAction;
 
-/// Each with its beginning and its end.
-const LOSSES: [(Loss, Fault, Fault); 5] = [
-    (Loss::Machine, LoseMachine, ReturnMachine),
-    (Loss::Process, EndProcess, RestartProcess),
-    (Loss::Hang, Pause, Resume),
-    (Loss::Peers, CutOff, Heal),
-    (Loss::Network, CutOff, Heal),
+const LOSSES: [Loss; 5] = [
+    Loss::Machine,
+    Loss::Process,
+    Loss::Hang,
+    Loss::Peers,
+    Loss::Network,
 ];
 /// Their number shares no factor with that of [`LOSSES`], so all pairs occur.
 const TWISTS: [Twist; 7] = [
@@ -70,10 +68,20 @@ async fn pass(seconds: u64) {
 }
 
 impl Shop {
-    /// `way` chooses the loss and the twist.
+    /// `way` draws the loss and the twist.
     pub(super) async fn lose_node(&mut self, way: u64) -> Result<(), String> {
-        let (loss, begin, end) = LOSSES[way as usize % LOSSES.len()];
-        let twist = TWISTS[way as usize % TWISTS.len()];
+        let loss = self
+            .dice
+            .select("loses", &LOSSES, &LOSSES[way as usize % LOSSES.len()]);
+        let twist = self
+            .dice
+            .select("twist", &TWISTS, &TWISTS[way as usize % TWISTS.len()]);
+        let (begin, end): (Fault, Fault) = match loss {
+            Loss::Machine => (LoseMachine, ReturnMachine),
+            Loss::Process => (EndProcess, RestartProcess),
+            Loss::Hang => (Pause, Resume),
+            Loss::Peers | Loss::Network => (CutOff, Heal),
+        };
         if twist == Twist::Shortened {
             self.annotate_claim(FAILOVER_AFTER, "2m").await?;
             pass(5).await;
@@ -120,13 +128,15 @@ impl Shop {
     }
 
     async fn play_twist(&mut self, twist: Twist) -> Result<(), String> {
-        let delay = self.rng.random_range(15..GIVEN_UP_AFTER_SECONDS - 5);
+        let delay = self
+            .dice
+            .number("twist-after", 15..=GIVEN_UP_AFTER_SECONDS - 6);
         let time_left = GIVEN_UP_AFTER_SECONDS - delay;
         pass(delay).await;
         match twist {
             Twist::LateReturn => {
                 pass(time_left - 5).await;
-                sleep(Duration::from_millis(self.rng.random_range(0..10_000))).await;
+                self.dice.sleep("late-ms", 0..=9_999).await;
             }
             Twist::StoreDown => {
                 self.set_store_failures(100);
