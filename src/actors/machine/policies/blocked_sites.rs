@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::api::networking::v1::{Ingress, IngressServiceBackend};
 use kagero_env::data_plane::{PodPolicies, Protocol};
 use kagero_records::vitals::{INGRESS_TROUBLES_MAX, IngressEffect, IngressTrouble};
 use kagero_resource::ObjectKey;
-use kagero_resource::cache::ingress_hosts::backends_of;
+use kagero_resource::cache::ingress_hosts::{backends_of, is_acme_solver};
 use kagero_resource::cache::ingresses::is_served_in;
 use kagero_resource::cache::split_key;
 use kagero_store::View;
@@ -25,25 +25,37 @@ const NAMED_MAX: usize = 5;
 /// Besides the rules and the proxies, the result depends on the objects under these prefixes.
 pub(super) const SOURCES: [&str; 3] = [INGRESSES_PREFIX, "services/", SLICES_PREFIX];
 
-/// One for each such Ingress. This decodes whole namespaces of objects, so it must not run on a lane.
-pub(super) fn find(view: &View, cluster: &Cluster, rules: &PodPolicies) -> Vec<IngressTrouble> {
+/// The namespaces in which a site can be blocked here.
+pub(super) fn namespaces(cluster: &Cluster, rules: &PodPolicies) -> BTreeSet<String> {
+    let has_other_proxies = cluster
+        .stand_in
+        .other_proxies(&cluster.nodes)
+        .next()
+        .is_some();
     let is_isolated = |address: &IpAddr| rules.get(address).is_some_and(|it| it.ingress.is_some());
     let pods = cluster.local_pods().into_iter();
-    let namespaces: BTreeSet<&str> = pods
-        .filter(|(.., address)| is_isolated(address))
-        .map(|(key, ..)| key.namespace.as_str())
-        .collect();
+    pods.filter(|(.., address)| has_other_proxies && is_isolated(address))
+        .map(|(key, ..)| key.namespace.clone())
+        .collect()
+}
+
+/// One for each such Ingress. This decodes whole namespaces of objects, so it must not run on a lane.
+pub(super) fn find(view: &View, cluster: &Cluster, rules: &PodPolicies) -> Vec<IngressTrouble> {
     let mut troubles = Vec::new();
-    for namespace in namespaces {
+    for namespace in &namespaces(cluster, rules) {
         let prefix = format!("{INGRESSES_PREFIX}{namespace}/");
         let mut slices = None;
         for (key, record) in view.range(&prefix) {
             let ingress = serde_json::from_slice::<Ingress>(&record.value).ok();
             let ingress = ingress.filter(|it| is_served_in(view, it));
-            let (Some(ingress), Some((_, key))) = (ingress, split_key(key)) else {
+            let (Some(mut ingress), Some((_, key))) = (ingress, split_key(key)) else {
                 continue;
             };
+            if let Some(rules) = ingress.spec.as_mut().and_then(|it| it.rules.as_mut()) {
+                rules.retain(|rule| !is_acme_solver(rule));
+            }
             let search = Search {
+                ingress: &ingress,
                 view,
                 cluster,
                 rules,
@@ -66,6 +78,7 @@ pub(super) fn find(view: &View, cluster: &Cluster, rules: &PodPolicies) -> Vec<I
 }
 
 struct Search<'a> {
+    ingress: &'a Ingress,
     view: &'a View,
     cluster: &'a Cluster,
     rules: &'a PodPolicies,
@@ -82,6 +95,8 @@ impl Search<'_> {
             let policy = self.rules.get(&address)?;
             let proxies = self.cluster.stand_in.other_proxies(&self.cluster.nodes);
             let blocked: Vec<String> = proxies
+                .filter(|proxy| proxy.may_serve(self.ingress))
+                .flat_map(|proxy| proxy.addresses.iter().copied())
                 .filter(|proxy| proxy.is_ipv4() == address.is_ipv4())
                 .filter(|proxy| !policy.admits(*proxy, Protocol::Tcp, port))
                 .take(NAMED_MAX)
@@ -105,7 +120,7 @@ impl Search<'_> {
         })
     }
 
-    /// The pods' addresses and ports that a proxy connects to. Those are of the Service's first family.
+    /// The ready pods' addresses and ports that a proxy connects to. Those are of the Service's first family.
     fn targets(
         &self,
         key: &ObjectKey,
@@ -128,7 +143,16 @@ impl Search<'_> {
             let mut ports = slice.ports.iter().flatten();
             let port = ports.find(|it| it.name.as_deref().unwrap_or_default() == name);
             let number: Option<u16> = port.and_then(|it| it.port?.try_into().ok());
-            let addresses = slice.endpoints.iter().flat_map(|it| &it.addresses);
+            let is_ready = |it: &&Endpoint| {
+                it.conditions
+                    .as_ref()
+                    .is_none_or(|it| it.ready != Some(false))
+            };
+            let addresses = slice
+                .endpoints
+                .iter()
+                .filter(is_ready)
+                .flat_map(|it| &it.addresses);
             targets.extend(addresses.filter_map(|it| Some((it.parse().ok()?, number?))));
         }
         Some(targets)

@@ -50,6 +50,20 @@ pub struct PolicyEnforcer {
     /// What the data plane last received, if anything. The inner value is `None` if the cluster had no policy.
     sent_rules: Option<Arc<Option<PodPolicies>>>,
     blocked_sites: watch::Sender<Vec<IngressTrouble>>,
+    /// The namespaces in which these rules can block a site.
+    site_namespaces: BTreeSet<String>,
+}
+
+/// Whether an object under `prefix` may have changed, in a namespace that `matters`.
+fn has_changes_in(
+    update: &StateUpdate,
+    prefix: &'static str,
+    matters: impl Fn(&str) -> bool,
+) -> bool {
+    update.changes_under(prefix).is_none_or(|changes| {
+        let mut keys = changes.filter_map(|(key, _)| Some(split_key(key)?.1));
+        keys.any(|key| matters(&key.namespace))
+    })
 }
 
 /// The objects that policies can select.
@@ -114,6 +128,7 @@ impl PolicyEnforcer {
             peers: None,
             sent_rules: None,
             blocked_sites: watch::Sender::default(),
+            site_namespaces: BTreeSet::new(),
         }
     }
 
@@ -125,16 +140,15 @@ impl PolicyEnforcer {
     /// Keeps the data plane's rules up to date until the node stops.
     pub async fn run(mut self) {
         while let Some(state_update) = self.replica.next().await {
-            let has_changes = |prefix| {
-                let changes = state_update.changes_under(prefix);
-                changes.is_none_or(|mut changes| changes.next().is_some())
-            };
-            let mut has_changed = has_changes(POLICIES_PREFIX);
+            let mut has_changed = has_changes_in(&state_update, POLICIES_PREFIX, |_| true);
             if state_update.view.range(POLICIES_PREFIX).next().is_none() {
                 self.peers = None;
             } else if let Some(peers) = &mut self.peers {
                 has_changed |= peers.update(&state_update, &self.node).await;
-                has_changed |= blocked_sites::SOURCES.into_iter().any(has_changes);
+                let is_watched = |namespace: &str| self.site_namespaces.contains(namespace);
+                has_changed |= blocked_sites::SOURCES
+                    .iter()
+                    .any(|prefix| has_changes_in(&state_update, prefix, is_watched));
             } else {
                 let mut peers = PolicyPeers::new();
                 peers
@@ -177,17 +191,23 @@ impl PolicyEnforcer {
         let changed_rules = move || {
             let cluster = cluster.map(|cluster| cluster.with_exposed_ports(&view));
             let rules = cluster.as_ref().map(pod_policies);
-            let blocked = cluster.iter().zip(&rules);
-            let blocked: Vec<IngressTrouble> = blocked
-                .flat_map(|(cluster, rules)| blocked_sites::find(&view, cluster, rules))
-                .collect();
+            let sites = cluster
+                .as_ref()
+                .zip(rules.as_ref())
+                .map_or_default(|(cluster, rules)| {
+                    (
+                        blocked_sites::namespaces(cluster, rules),
+                        blocked_sites::find(&view, cluster, rules),
+                    )
+                });
             let is_new = sent_rules.as_deref() != Some(&rules);
-            (is_new.then(|| (Arc::new(rules.clone()), rules)), blocked)
+            (is_new.then(|| (Arc::new(rules.clone()), rules)), sites)
         };
         // A single policy may have thousands of selectors, which take seconds.
         let flow = self.worker_threads.for_flow("system:kagero:policies");
         match flow.compute(changed_rules).await {
-            Ok((new_rules, blocked)) => {
+            Ok((new_rules, (namespaces, blocked))) => {
+                self.site_namespaces = namespaces;
                 if let Some((copy, rules)) = new_rules {
                     self.data_plane.set_policies(rules).await;
                     self.sent_rules = Some(copy);

@@ -20,14 +20,17 @@ use kagero_env::data_plane::{AllowRule, Peers, PortRange, Protocol};
 use kagero_pod_network::gateway;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::SERVICE_NAME_LABEL;
+use kagero_resource::cache::addresses::asks_for_address;
 use kagero_resource::cache::ingresses::{
     class_of, is_served_in, serves_ingresses, serves_own_addresses,
 };
+use kagero_resource::cache::nodes::{condition, is_ready};
 use kagero_resource::cache::ports::is_load_balancer;
 use kagero_resource::selector::Labels;
 use kagero_resource::validate::ingress::global::Controller;
 use kagero_store::View;
 
+use super::has_changes_in;
 use super::pod_policies::{Namespace, ObjectList};
 use crate::ingress::picked::Picked;
 
@@ -113,8 +116,8 @@ fn selects(
 pub(super) struct StandIn {
     controllers: Vec<Controller>,
     proxies: Arc<BTreeSet<IpAddr>>,
-    /// The addresses of the proxies that serve every Ingress, by their nodes. They are known also without a controller.
-    serving: Arc<BTreeMap<String, Vec<IpAddr>>>,
+    /// By their nodes. They are known also without a controller.
+    serving: Arc<BTreeMap<String, Proxy>>,
     /// The Services with a node port or an external address.
     exposed: BTreeSet<ObjectKey>,
     /// The TCP ports that these lead to, each with one of them. [`Self::read_exposed_ports`] fills it.
@@ -176,10 +179,10 @@ impl StandIn {
         self.exposed_ports.get(&address)?.get(&port)
     }
 
-    /// The addresses from which the proxies of other nodes than `local` connect.
-    pub(super) fn other_proxies(&self, local: &BTreeSet<String>) -> impl Iterator<Item = IpAddr> {
+    /// The living proxies of other nodes than `local`.
+    pub(super) fn other_proxies(&self, local: &BTreeSet<String>) -> impl Iterator<Item = &Proxy> {
         let others = self.serving.iter().filter(|it| !local.contains(it.0));
-        others.flat_map(|(_, addresses)| addresses).copied()
+        others.map(|(_, proxy)| proxy).filter(|it| !it.is_away)
     }
 
     /// This decodes whole namespaces of EndpointSlices, so it must not run on a lane. `is_local` picks the pods that matter.
@@ -226,12 +229,24 @@ pub(super) fn slices_by_service(
 }
 
 /// A node's Ingress server.
-#[derive(PartialEq)]
-struct Proxy {
+#[derive(Clone, PartialEq)]
+pub(super) struct Proxy {
     /// From these it connects to pods.
-    addresses: Vec<IpAddr>,
-    /// If not, it serves only Ingresses with an address of their own.
-    serves_all: bool,
+    pub(super) addresses: Vec<IpAddr>,
+    serves_at_node: bool,
+    serves_own_addresses: bool,
+    /// A worker's copy of the Nodes has no conditions, so there it is never true.
+    is_away: bool,
+}
+
+impl Proxy {
+    pub(super) fn may_serve(&self, ingress: &Ingress) -> bool {
+        if asks_for_address(&ingress.metadata) {
+            self.serves_own_addresses
+        } else {
+            self.serves_at_node
+        }
+    }
 }
 
 /// Keeps a [`StandIn`] up to date.
@@ -253,7 +268,7 @@ impl StandInSources {
         }
     }
 
-    /// Applies the changes of the state. Returns true if the rules may change, which they also may with any EndpointSlice.
+    /// Applies the changes of the state. Returns true if the rules may change.
     pub(super) async fn update(&mut self, state_update: &StateUpdate) -> bool {
         let mut has_changed = state_update
             .changes_under(CLASSES_PREFIX)
@@ -274,7 +289,12 @@ impl StandInSources {
             has_changed = current != self.current;
             self.current = current;
         }
-        has_changed
+        let exposed = &self.current.exposed;
+        let may_be_exposed = |namespace: &str| {
+            let next = exposed.range(ObjectKey::new(namespace, "")..).next();
+            next.is_some_and(|service| service.namespace == namespace)
+        };
+        has_changed || has_changes_in(state_update, SLICES_PREFIX, may_be_exposed)
     }
 
     fn stand_in(&self, view: &View) -> StandIn {
@@ -303,8 +323,9 @@ impl StandInSources {
             }
         }
         let proxies = self.proxies.by_key.iter();
-        let serving = proxies.clone().filter(|(_, proxy)| proxy.serves_all);
-        let serving = serving.map(|(key, proxy)| (key.name.clone(), proxy.addresses.clone()));
+        let serving = proxies
+            .clone()
+            .map(|(key, proxy)| (key.name.clone(), proxy.clone()));
         let serving = Arc::new(serving.collect());
         if controllers.is_empty() {
             return StandIn {
@@ -329,14 +350,18 @@ fn foreign_class(ingress: &[u8]) -> Option<String> {
 }
 
 fn proxy_of(node: &[u8]) -> Option<Proxy> {
-    let Node { metadata, spec, .. } = serde_json::from_slice(node).ok()?;
+    let node: Node = serde_json::from_slice(node).ok()?;
+    let is_away = condition(&node, "Ready").is_some() && !is_ready(&node);
+    let Node { metadata, spec, .. } = node;
     let spec = spec.filter(|_| serves_ingresses(&metadata) || serves_own_addresses(&metadata))?;
     let ranges = spec.pod_cidr.iter().chain(spec.pod_cidrs.iter().flatten());
     let ranges = ranges.filter_map(|range| range.parse().ok());
     let addresses: BTreeSet<IpAddr> = ranges.map(gateway).collect();
     Some(Proxy {
         addresses: addresses.into_iter().collect(),
-        serves_all: serves_ingresses(&metadata),
+        serves_at_node: serves_ingresses(&metadata),
+        serves_own_addresses: serves_own_addresses(&metadata),
+        is_away,
     })
 }
 
@@ -522,6 +547,48 @@ mod tests {
                 ([only], Some(words)) if only.message.contains(words) => {}
                 _ => panic!("{class} {rule}: {blocked:?}"),
             }
+        }
+    }
+
+    #[actix::test]
+    async fn what_no_visitor_meets_blocks_no_site() {
+        let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+        let slice = |is_ready: bool| {
+            json!({
+                "metadata": {"labels": {SERVICE_NAME_LABEL: "web"}}, "addressType": "IPv4", "ports": [{"port": 80}],
+                "endpoints": [{"addresses": ["10.42.1.2"], "conditions": {"ready": is_ready}}],
+            })
+        };
+        let (slice_key, ingress_key) = (
+            "endpointslices.discovery.k8s.io/a/web-1",
+            "ingresses.networking.k8s.io/a/web",
+        );
+        let lost = json!({
+            "metadata": {"annotations": {INCARNATION: "1", SERVES_INGRESS: "1"}}, "spec": {"podCIDR": "10.42.2.0/24"},
+            "status": {"conditions": [{"type": "Ready", "status": "Unknown"}]},
+        });
+        let challenge = json!({"path": "/.well-known/acme-challenge/a", "pathType": "Exact", "backend": backend});
+        let apart = json!({"metadata": {"annotations": {"kagero.dev/address": "auto"}}, "spec": {"defaultBackend": backend}});
+        for (change, count) in [
+            ((slice_key, slice(true)), 1),
+            ((slice_key, slice(false)), 0),
+            (("nodes//proxy", lost), 0),
+            (
+                (
+                    ingress_key,
+                    json!({"spec": {"rules": [{"http": {"paths": [challenge]}}]}}),
+                ),
+                0,
+            ),
+            ((ingress_key, apart), 0),
+        ] {
+            let objects = [
+                ("services/a/web", json!({"spec": {"ports": [{"port": 80}]}})),
+                (slice_key, slice(true)),
+                change,
+            ];
+            let (_, blocked) = evaluate("kagero", json!({"ports": [{"port": 1}]}), &objects).await;
+            assert_eq!(blocked.len(), count, "{}", objects[2].1);
         }
     }
 
