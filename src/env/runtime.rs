@@ -77,6 +77,10 @@ pub trait ContainerRuntime {
         Ok(())
     }
 
+    /// Names the addresses that the cluster lists for this node's pods. After a reboot they are free, but proxies and
+    /// Services still lead there, so new sandboxes get them last. Runtimes that assign no addresses ignore the call.
+    fn note_listed_addresses(&self, _addresses: Vec<IpAddr>) {}
+
     /// The node's own address in the pod network, once it has one. Always `None` if pods use the host's or an engine's
     /// network.
     fn gateway(&self) -> watch::Receiver<Option<Gateway>> {

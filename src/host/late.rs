@@ -2,7 +2,7 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,6 +39,8 @@ pub struct LateRuntime {
     /// The folders of PersistentVolumes need no runtime, and must not seem lost meanwhile.
     volumes: VolumeStore,
     pod_range: RefCell<Option<String>>,
+    /// What the real runtime is told when it works.
+    listed_addresses: RefCell<Vec<IpAddr>>,
     /// `None` if the runtime will never have a gateway.
     gateway: Option<watch::Sender<Option<Gateway>>>,
     network_warning: watch::Sender<Option<String>>,
@@ -59,6 +61,7 @@ impl LateRuntime {
             problem: RefCell::new(problem),
             volumes,
             pod_range: RefCell::default(),
+            listed_addresses: RefCell::default(),
             gateway: has_pod_network.then(watch::Sender::default),
             network_warning: watch::Sender::default(),
             changed: watch::Sender::default(),
@@ -85,6 +88,7 @@ impl LateRuntime {
         {
             warn!(%error, "trying again when the leader is heard");
         }
+        runtime.note_listed_addresses(self.listed_addresses.take());
         let runtime = self.runtime.get_or_init(|| runtime);
         if let Some(gateway) = &self.gateway {
             relay(runtime.gateway(), gateway.clone());
@@ -151,6 +155,13 @@ impl ContainerRuntime for LateRuntime {
     async fn use_pod_range(&self, range: Option<&str>) -> Result<(), NetworkError> {
         self.pod_range.replace(range.map(str::to_owned));
         self.opened(NetworkError)?.use_pod_range(range).await
+    }
+
+    fn note_listed_addresses(&self, addresses: Vec<IpAddr>) {
+        match self.runtime.get() {
+            Some(runtime) => runtime.note_listed_addresses(addresses),
+            None => *self.listed_addresses.borrow_mut() = addresses,
+        }
     }
 
     async fn disk_usage(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodDiskUse>) {

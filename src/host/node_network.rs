@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use kagero_agent::{PortMapping, SandboxSpec};
@@ -54,6 +54,8 @@ pub(super) struct NodeNetwork {
     /// The IP family of the packets between machines.
     underlay: IpFamily,
     state: RwLock<State>,
+    /// The addresses that the cluster lists for this node's pods, until the next pod is attached.
+    listed_addresses: Mutex<Vec<IpAddr>>,
     gateway: watch::Sender<Option<Gateway>>,
     /// Tells the operator of kernel settings that had to be restored lately.
     warning: watch::Sender<Option<String>>,
@@ -84,6 +86,7 @@ impl NodeNetwork {
                 IpFamily::V4
             },
             state: RwLock::new(State::NoRange),
+            listed_addresses: Mutex::default(),
             gateway: watch::Sender::new(None),
             warning: watch::Sender::new(None),
         };
@@ -154,6 +157,16 @@ impl NodeNetwork {
         }
     }
 
+    /// See [`kagero_env::runtime::ContainerRuntime::note_listed_addresses`]. The network need not be open yet.
+    pub(super) fn note_listed_addresses(&self, addresses: Vec<IpAddr>) {
+        *self.listed_addresses() = addresses;
+    }
+
+    fn listed_addresses(&self) -> MutexGuard<'_, Vec<IpAddr>> {
+        let locked = self.listed_addresses.lock();
+        locked.unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Watches the gateway: the node's own address in the pod network. The value is `None` until the node has a range.
     pub(super) fn gateway(&self) -> watch::Receiver<Option<Gateway>> {
         self.gateway.subscribe()
@@ -192,6 +205,11 @@ impl NodeNetwork {
     ) -> Result<Vec<IpAddr>, SandboxError> {
         let ports: Vec<_> = spec.ports.iter().map(host_port).collect();
         let connected = self.with_network(|network| {
+            // The list is not locked while this waits for the network. So it is emptied only afterwards, or another pod
+            // could be attached in between.
+            let listed = self.listed_addresses().clone();
+            network.postpone(&listed);
+            self.listed_addresses().retain(|it| !listed.contains(it));
             let address = network.attach(namespace, pod, None).map_err(engine_error)?;
             let access_result = network.set_metadata_access(pod, spec.metadata_access);
             access_result.map_err(engine_error)?;

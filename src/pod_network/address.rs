@@ -351,6 +351,15 @@ impl FreeAddresses {
         index.and_then(|index| self.0.remove(index)).is_some()
     }
 
+    /// Counts those of these addresses that are free as the most recently used.
+    pub fn postpone(&mut self, addresses: &[IpAddr]) {
+        for &address in addresses {
+            if self.take_specific(address) {
+                self.release(address);
+            }
+        }
+    }
+
     /// Frees an address.
     pub fn release(&mut self, address: IpAddr) {
         debug_assert!(!self.0.contains(&address), "{address} was not in use");
@@ -445,6 +454,15 @@ mod tests {
             .map(|address| octets(address)[3])
             .collect();
         assert_eq!(allocated, [5, 6, 2]);
+    }
+
+    #[test]
+    fn postponed_addresses_are_allocated_last() {
+        let address = |octet| IpAddr::from([10, 0, 0, octet]);
+        let mut free = FreeAddresses::new(range("10.0.0.0/29"), &[address(6)]);
+        free.postpone(&[2, 4, 6, 9].map(address));
+        let allocated: Vec<_> = std::iter::from_fn(|| free.take()).collect();
+        assert_eq!(allocated, [3, 5, 2, 4].map(address));
     }
 
     #[test]

@@ -176,6 +176,11 @@ impl PodNetwork {
         self.state().pods.clone()
     }
 
+    /// Gives new pods these addresses only when no other is free, because clients may still take them for earlier pods.
+    pub fn postpone(&self, addresses: &[IpAddr]) {
+        self.state().free_addresses.postpone(addresses);
+    }
+
     /// Connects a pod: afterwards its network namespace has loopback, `eth0` with its addresses, and routes. Returns
     /// the pod's address in the first range.
     ///

@@ -31,6 +31,7 @@ pub use network::{can_use_pod_network, is_engine_local};
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -422,6 +423,12 @@ impl ContainerRuntime for DockerRuntime {
         match &self.network {
             Some(network) => node_network::use_pod_range(network, range, &self.change_count).await,
             None => Ok(()),
+        }
+    }
+
+    fn note_listed_addresses(&self, addresses: Vec<IpAddr>) {
+        if let Some(network) = &self.network {
+            network.note_listed_addresses(addresses);
         }
     }
 

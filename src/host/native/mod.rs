@@ -21,6 +21,7 @@ mod users;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -508,6 +509,10 @@ impl ContainerRuntime for NativeRuntime {
 
     async fn use_pod_range(&self, range: Option<&str>) -> Result<(), NetworkError> {
         node_network::use_pod_range(&self.inner.network, range, &self.changed).await
+    }
+
+    fn note_listed_addresses(&self, addresses: Vec<IpAddr>) {
+        self.inner.network.note_listed_addresses(addresses);
     }
 
     fn gateway(&self) -> watch::Receiver<Option<Gateway>> {

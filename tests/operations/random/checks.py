@@ -66,6 +66,9 @@ class Checks:
 
     def count_rows(self, cluster: Cluster, project: Project) -> None:
         """Rule 2, if the site answers."""
+        for row, site in project.strays.copy().items():
+            text = f"{site} has answered a visitor of {project.host}, and has committed its row {row}"
+            self.report(Finding(2, "a row has gone to another site", text))
         committed = project.committed()
         present = sites.rows(cluster, project)
         if present is None or not (missing := committed - present):

@@ -93,7 +93,7 @@ class Risk:
 
 @dataclass(eq=False)
 class Project:
-    """A site with a volume. Only its visitor adds to `rows`, and only that thread changes `last_row`."""
+    """A site with a volume. Its visitor, in another thread, adds to `rows` and `strays`, and counts `last_row`."""
 
     name: str
     host: str
@@ -105,6 +105,8 @@ class Project:
     # Each committed row that must still be there, with its time.
     rows: dict[int, float] = field(default_factory=dict)
     last_row: int = 0
+    # The rows that another site has taken, with its name.
+    strays: dict[int, str] = field(default_factory=dict)
     # The rows that its newest backup certainly has.
     safe: Rows = frozenset()
     saves: list[Backup] = field(default_factory=list)

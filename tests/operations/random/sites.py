@@ -19,7 +19,8 @@ VOLUMES = {
 }
 # A row ends with a dot, so one that a full disk has cut short is none.
 COMMIT = r"""#!/bin/sh
-printf ' %s.' "$QUERY_STRING" >>/data/rows && printf 'Content-Type: text/plain\r\n\r\ncommitted'"""
+printf ' %s.' "$QUERY_STRING" >>/data/rows && printf 'Content-Type: text/plain\r\n\r\n%s' "$SITE"
+"""
 SERVE = """trap exit TERM; cd /www; mkdir -p cgi-bin; touch /data/rows; ln -sf /data/rows .
 printf %s "$COMMIT" >cgi-bin/commit; chmod +x cgi-bin/commit
 echo "$VERSION $(cat /proc/sys/kernel/random/uuid)" >index.html
@@ -28,11 +29,12 @@ httpd -fp "$PORT" & wait"""
 
 def compose_file(project: Project, version: str, code: str) -> str:
     """Any `code` but `good` never answers. Traefik's labels give a site that needs no certificate."""
+    port = "9090" if code == "port" else "8080"
     service = {
         "image": "10.0.0.254:1/missing" if code == "image" else "busybox:1.36",
         "restart": "unless-stopped",
         "command": ["sh", "-c", "sleep 3; exit 1" if code == "crash" else SERVE],
-        "environment": {"VERSION": version, "PORT": "9090" if code == "port" else "8080", "COMMIT": COMMIT},
+        "environment": {"SITE": project.host, "VERSION": version, "PORT": port, "COMMIT": COMMIT},
         "volumes": ["data:/data"],
         "tmpfs": ["/www:exec"],
         "labels": {
@@ -84,5 +86,8 @@ class Visitor(threading.Thread):
         while not self.leaves.wait(ROW_SECONDS):
             if machines := self.cluster.running:
                 self.project.last_row = row = self.project.last_row + 1
-                if get(machines[row % len(machines)], self.project, f"/cgi-bin/commit?{row}") == "committed":
+                site = get(machines[row % len(machines)], self.project, f"/cgi-bin/commit?{row}")
+                if site == self.project.host:
                     self.project.rows[row] = time()
+                elif site:
+                    self.project.strays[row] = site

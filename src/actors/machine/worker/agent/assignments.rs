@@ -1,9 +1,10 @@
 //! Gives the agent an assignment: the pods that the leader wants this node to run, and the objects that they read.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use actix::prelude::*;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Pod, Secret};
 use kagero_agent::{Data, DefinitionRoom, Desired, Input, LeaderTerm, Refusal, Uid};
 use kagero_env::worker_threads::catch_panic;
 use kagero_protocol::node_messages::{AssignPods, AssignRefused, WireMap, WirePod};
@@ -33,6 +34,7 @@ impl Handler<AssignPods> for NodeAgent {
         let room = self.agent.definition_room(&uids, full);
         let decoding = decode(std::mem::take(&mut assign.maps), upsert, room);
         Box::pin(decoding.into_actor(self).map(move |decoded, agent, ctx| {
+            let (decoded, addresses) = decoded;
             // Another leader may have sent an assignment meanwhile.
             agent.check_assignment(leader_term, full)?;
             let mut desired = Desired {
@@ -41,6 +43,9 @@ impl Handler<AssignPods> for NodeAgent {
                 remove: assign.remove.clone(),
                 ..decoded
             };
+            if full {
+                agent.runtime.note_listed_addresses(addresses);
+            }
             agent.known_pods.record(assign, &desired.unreadable);
             desired.unreadable.extend(skipped);
             let now = agent.clock.wall_time();
@@ -77,8 +82,13 @@ impl NodeAgent {
 }
 
 /// Yields before each object, because all together may take many seconds, in which polls and leases must be served.
-async fn decode(maps: Vec<WireMap>, pods: Vec<WirePod>, mut room: DefinitionRoom) -> Desired {
-    let mut desired = Desired::default();
+/// Also returns the first address in each pod's status.
+async fn decode(
+    maps: Vec<WireMap>,
+    pods: Vec<WirePod>,
+    mut room: DefinitionRoom,
+) -> (Desired, Vec<IpAddr>) {
+    let (mut desired, mut addresses) = (Desired::default(), Vec::new());
     for WireMap { target, object } in maps {
         yield_now().await;
         let data = object.map(|json| guarded(|| decode_data(&target, &json)));
@@ -90,7 +100,13 @@ async fn decode(maps: Vec<WireMap>, pods: Vec<WirePod>, mut room: DefinitionRoom
     }
     for wire in pods {
         yield_now().await;
-        match guarded(|| Ok(room.admit(from_slice(&wire.pod)?, &wire.pod, wire.never_ran))) {
+        let admit = || {
+            let pod: Pod = from_slice(&wire.pod)?;
+            let address = pod.status.as_ref().and_then(|it| it.pod_ip.as_deref());
+            addresses.extend(address.and_then(|it| it.parse::<IpAddr>().ok()));
+            Ok(room.admit(pod, &wire.pod, wire.never_ran))
+        };
+        match guarded(admit) {
             Ok(pod) => desired.upsert.push(pod),
             // Skip only this pod, so that the node stays Ready. If the whole node failed, all its pods would be
             // evicted, and the unreadable pod would then make the next node fail too.
@@ -100,7 +116,7 @@ async fn decode(maps: Vec<WireMap>, pods: Vec<WirePod>, mut room: DefinitionRoom
             }
         }
     }
-    desired
+    (desired, addresses)
 }
 
 /// An object that causes a panic counts as unreadable.
