@@ -59,10 +59,9 @@ pub async fn finish(
             note: String::new(),
         }));
     let mut outcome = Outcome::default();
-    let remedy = format!(
-        "Mend that, and run `kagero backup restore --from {}`",
-        report.snapshot
-    );
+    let from = restored::lasting_snapshot(&report).map(|id| format!(" --from {id}"));
+    let from = from.unwrap_or_default();
+    let remedy = format!("Mend that, and run `kagero backup restore{from}`");
     for failure in std::mem::take(&mut report.failed) {
         outcome.undone(
             format!("{} is not restored", failure.object),
