@@ -1,8 +1,10 @@
 """The verbs for what the user does, and what the manual promises for it. Their arguments are an action's words."""
 
+import shlex
 import sys
 import time
 
+import remedies
 import sites
 from checks import GRACE_SECONDS
 from laptop import Result, within
@@ -61,10 +63,16 @@ class Commands(User):
         verb, concerned = "remove --with-volumes" if gives_up else "remove", self.checks.projects_on(cluster, target)
         for project in concerned:
             project.last_fault = verb
-        result = self.order(cluster, f"{verb} {target.login}", verb, concerned=concerned)
+        result = self.order(
+            cluster, f"{verb} {target.login}", verb, concerned=concerned, done=f"{target.login} is removed"
+        )
         cluster.machines.remove(target)
         self.servers.give_back(target)
         was_calm, cluster.is_calm = cluster.is_calm, False
+        if result.code != 0:
+            self.mending.end_faults(cluster)
+            for command in dict.fromkeys(remedies.wanted_in(result.text)):
+                self.mending.insist(cluster, shlex.split(command), f"what {verb} has left undone")
         if was_calm:
             self.checks.has_nodes(cluster, verb, result)
         if gives_up:
@@ -98,9 +106,11 @@ class Commands(User):
         # Each attempt is an update with a backup of its own.
         attempts = sum("compose up" in it for it in self.laptop.commands[commands_before:])
         is_only_update = old.updates == attempts == 1
-        old.data = Backup(rows, project.last_row) if cluster.has_store and is_only_update else None
-        project.previous, project.version = old, version
+        project.previous, project.version, last_row = old, version, project.last_row
         self.has_deployed(cluster, project, "compose up", result)
+        # An open fault may have taken some of the rows before the update began.
+        self.checks.count_rows(cluster, project)
+        old.data = Backup(rows & project.committed(), last_row) if cluster.has_store and is_only_update else None
 
     def broken_deploy(self, cluster: Cluster, project: str, code: str) -> None:
         """It must fail, and leave the good version running."""
@@ -157,7 +167,7 @@ class Commands(User):
             self.checks.has_data_of(cluster, target, backup, began, result)
 
     def write_file(self, cluster: Cluster, project: Project, version: str, code: str = "good") -> None:
-        self.laptop.note(f"{project.name}/compose.yaml gets {version}: {code} code, a {project.volume} volume")
+        self.laptop.note(f"{project.name}/compose.yaml gets {version}: code={code}, volume={project.volume}")
         path = self.laptop.folder(cluster, project.name) / "compose.yaml"
         path.write_text(sites.compose_file(project, version, code))
 

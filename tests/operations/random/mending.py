@@ -1,5 +1,6 @@
 """Faults stop, and the operator does what the runbook and Kagero's messages say: rules 3 and 5."""
 
+import re
 import shlex
 import time
 from collections import Counter
@@ -15,6 +16,7 @@ from laptop import Result, log, within
 from model import Cluster, Finding, Power, Risk
 
 BAD_USAGE = 2
+CONFIG = "/etc/kagero/config.yaml"
 # After so long, the user presses Ctrl-C although nothing is wrong.
 COMMAND_SECONDS = 200
 # A cluster that can have a leader has one by then: a restore of the state begins within 30 s.
@@ -86,21 +88,36 @@ class Mending:
         return self.checks.status(cluster).result.json() is not None
 
     def find_leader(self, cluster: Cluster) -> None:
-        """As the runbook says under "I lost two of three"."""
+        """As the runbook says under "I lost two of three" and "No cluster forms"."""
         gone = [it.node for it in cluster.machines_that_are(Power.GONE)]
         lacks_majority = 2 * len(gone) >= len(cluster.machines)
         if within(MISSED_SECONDS if lacks_majority else LEADER_SECONDS, lambda: self.has_leader(cluster)):
             return
         cluster.may_have_forked = True
-        self.checks.laptop.use_context(cluster)
-        results = []
+        why = self.checks.laptop.ask_cluster(cluster, "kagero", "status").text
+        log(f"no leader: {why}")
+        asks_for_init = re.search(r"--init|init: true", why)
+        result = self.found_again(cluster) if asks_for_init else self.recover(cluster, gone)
+        if not within(LEADER_SECONDS, lambda: self.has_leader(cluster)):
+            raise Finding(5, "no leader after its remedy", f"{self.checks.status(cluster).result}, after {result}")
+        if asks_for_init:
+            self.over_ssh(cluster, f"sed -i '/^init:/d' {CONFIG}")
+
+    def recover(self, cluster: Cluster, gone: list[str]) -> Result:
+        """Only a node that has survived can do it."""
+        dead = ["--dead", ",".join(gone)] if gone else []
         for machine in cluster.running:
-            dead = ["--dead", ",".join(gone)] if gone else []
             words = ["kagero", "recover", "--yes", "--api", f"{machine.address}:6443", "--context", cluster.context]
-            results.append(self.checks.laptop.run(words + dead, COMMAND_SECONDS))
-            if within(LEADER_SECONDS, lambda: self.has_leader(cluster)):
-                return
-        raise Finding(5, "no leader after recover", f"{self.checks.status(cluster).result}, after {results[0]}")
+            if (result := self.checks.laptop.run(words + dead, COMMAND_SECONDS)).code == 0:
+                break
+        return result
+
+    def found_again(self, cluster: Cluster) -> Result:
+        """All machines that can run do, so the one that the nodes wait for is gone for good."""
+        return self.over_ssh(cluster, f"echo 'init: true' >>{CONFIG} && systemctl restart kagero")
+
+    def over_ssh(self, cluster: Cluster, line: str) -> Result:
+        return self.checks.laptop.run(["ssh", cluster.running[0].login, line], COMMAND_SECONDS)
 
     def insist(
         self,
@@ -113,17 +130,20 @@ class Mending:
         """No fault is open. So after a failure, the printed remedies or a repetition must make the command work."""
         flag = ["--name", cluster.name] if words[1] in ("up", "remove") else ["--context", cluster.context]
         run = run or (lambda: self.checks.laptop.run(words + flag, COMMAND_SECONDS))
-        result = failure or run()
+        result, failed = failure or run(), []
         for pause in (REMEDY_SECONDS, MISSED_SECONDS):
             if result.code == 0:
                 break
             self.checks.knows_commands(result.text)
             time.sleep(pause)
-            for command in dict.fromkeys(remedies.wanted_in(result.text)):
-                self.take(cluster, command)
+            failed += [it for it in dict.fromkeys(remedies.wanted_in(result.text)) if self.take(cluster, it).code != 0]
             result = run()
         if result.code != 0:
             raise Finding(5, f"no remedy for {verb}", f"no fault is open, but {result}")
+        # A remedy may have come too early, but now nothing is in its way.
+        for command in dict.fromkeys(failed):
+            if (again := self.take(cluster, command)).code != 0:
+                self.checks.report(Finding(5, f"a remedy of {verb} fails", str(again)))
         return result
 
     def take(self, cluster: Cluster, command: str, folder: Path | None = None) -> Result:

@@ -69,8 +69,12 @@ class User:
         verb: str,
         project: Project | None = None,
         concerned: Collection[Project] = (),
+        done: str | None = None,
     ) -> Result:
-        """Runs a command until it works. A failure makes the user end all faults first."""
+        """Runs a command until it works. A failure makes the user end all faults first.
+
+        One that fails, but says `done`, is not repeated: the caller takes the remedies for what it has left undone.
+        """
         words = ["kagero", *line.split()]
         if not cluster.running:
             self.mending.mend(cluster)
@@ -78,6 +82,8 @@ class User:
             result = self.attempt(cluster, words, project)
             if result.code != 0 and not cluster.is_calm:
                 self.checks.knows_commands(result.text)
+                if done and done in result.text:
+                    return result
                 self.mending.end_faults(cluster)
                 result = self.attempt(cluster, words, project)
             return self.mending.insist(cluster, words, verb, result, lambda: self.attempt(cluster, words, project))
