@@ -25,7 +25,7 @@ pub(super) const EVICTED_PATIENCE: SignedDuration = minutes(60);
 /// As long as pods that cannot move wait for a machine that reboots.
 const REBOOT_PATIENCE: SignedDuration = minutes(15);
 /// A quick reboot may be over before the deadline of its notice.
-const SHUTDOWN_LEAD: SignedDuration = minutes(1);
+pub(super) const SHUTDOWN_LEAD: SignedDuration = minutes(1);
 /// How long a machine that the cloud has started may take to answer.
 const BOOT_PATIENCE: SignedDuration = minutes(3);
 /// How long after the end of its notice the cloud may still list a machine as running.

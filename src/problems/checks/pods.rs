@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Node, Pod};
 use kagero_records::problems::{Object, Reason};
 use kagero_resource::cache::pods::{condition, node_name};
+use kagero_resource::cache::shutdown::last_shutdown;
 use kagero_resource::cache::storage::claims_of;
 use kagero_resource::cache::{PodSummary, controller_of, endings};
 use kagero_resource::{Cache, ObjectKey};
 
+use super::machines::SHUTDOWN_LEAD;
 use super::{devices, drivers, placing};
 use crate::evidence::last_warning;
 use crate::finding::{Finding, Findings, minutes, object_of, time_of};
@@ -20,6 +22,8 @@ use crate::words::{count, kubectl};
 const SAMPLES_MAX: usize = 3;
 /// A container that keeps crashing counts until it has run this long: the longest pause between two of its starts.
 const CRASH_MEMORY: SignedDuration = minutes(5);
+/// systemd forces a shutdown after so long.
+const SHUTDOWN_TIME_MAX: SignedDuration = minutes(30);
 /// For what does not mend itself. A wrong order of two `kubectl apply` is over sooner.
 const SHORT_PATIENCE: SignedDuration = SignedDuration::from_secs(20);
 /// For a pod that may be pulling a large image, or starting slowly.
@@ -133,7 +137,7 @@ impl<'a> Census<'a> {
             if let Some(node) = pod.node_name().filter(|_| pod.is_ready()) {
                 tally.is_spread |= tally.first_ready.get_or_insert((key, node)).1 != node;
             }
-            let is_troubled = !pod.is_ready() || keeps_crashing(pod, now);
+            let is_troubled = !pod.is_ready() || keeps_crashing(cache, key, pod, now);
             if is_troubled && tally.troubled.len() < SAMPLES_MAX {
                 tally.troubled.push(key);
             }
@@ -148,9 +152,38 @@ impl<'a> Census<'a> {
     }
 }
 
-fn keeps_crashing(pod: &PodSummary, now: Timestamp) -> bool {
-    pod.crashed_again_at()
-        .is_some_and(|time| now.duration_since(time) < CRASH_MEMORY)
+fn keeps_crashing(cache: &Cache, key: &ObjectKey, pod: &PodSummary, now: Timestamp) -> bool {
+    pod.crashed_again_at().is_some_and(|time| {
+        now.duration_since(time) < CRASH_MEMORY
+            && has_ended_at_a_shutdown(cache, key, pod, time) != Some(true)
+    })
+}
+
+/// Whether the pod's last failures, the latest at `time`, have ended runs that were under way when its machine shut down.
+/// Many programs exit with an error when they are told to stop.
+fn has_ended_at_a_shutdown(
+    cache: &Cache,
+    key: &ObjectKey,
+    pod: &PodSummary,
+    time: Timestamp,
+) -> Option<bool> {
+    let due = last_shutdown(cache.get::<Node>(&ObjectKey::new("", pod.node_name()?))?)?;
+    if !(-SHUTDOWN_LEAD..SHUTDOWN_TIME_MAX).contains(&time.duration_since(due)) {
+        return Some(false);
+    }
+    let pod = cache.peek_pod(key)?;
+    let mut failures = containers(&pod)
+        .filter_map(last_exit)
+        .filter(|exit| exit.exit_code != 0);
+    let was_under_way = |exit: &ContainerStateTerminated| {
+        time_of(exit.started_at.as_ref()).is_some_and(|it| it < due)
+    };
+    Some(failures.all(was_under_way))
+}
+
+fn last_exit(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    let states = [&container.state, &container.last_state].into_iter();
+    states.flatten().find_map(|state| state.terminated.as_ref())
 }
 
 /// Why these pods do not work, as a finding about `object`. The clearest cause wins.
@@ -264,15 +297,12 @@ impl Diagnosis<'_> {
     fn crash(&self, container: &ContainerStatus) -> Option<Finding> {
         let facts = self.findings.facts;
         let state = container.state.as_ref()?;
-        let exit = state.terminated.as_ref().or(container
-            .last_state
-            .as_ref()?
-            .terminated
-            .as_ref())?;
+        let exit = last_exit(container)?;
         let is_held_back =
             state.waiting.as_ref().and_then(|it| it.reason.as_deref()) == Some("CrashLoopBackOff");
         let summary = facts.cache.pod_summary(self.key)?;
-        if !(is_held_back || exit.exit_code != 0 && keeps_crashing(summary, facts.now)) {
+        let is_proven = keeps_crashing(&facts.cache, self.key, summary, facts.now);
+        if !(is_held_back || exit.exit_code != 0 && is_proven) {
             return None;
         }
         let is_short_of_memory = exit.reason.as_deref() == Some("OOMKilled");
@@ -299,7 +329,6 @@ impl Diagnosis<'_> {
             .remedy(remedy);
         // A pod that is ready between its crashes does not tell since when it has them.
         let since = finding.since.filter(|_| !summary.is_ready());
-        let is_proven = keeps_crashing(summary, facts.now);
         Some(finding.since(since).patience(if is_proven {
             SignedDuration::ZERO
         } else {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kagero_records::problems::{SILENCE, Severity};
+use kagero_resource::cache::shutdown::SHUTDOWN;
 use kagero_resource::world::template;
 use serde_json::{Value, json};
 
@@ -57,6 +58,24 @@ fn a_crash_loop_is_one_problem_also_while_the_pod_is_ready() {
     assert_eq!((later.id, later.since), (problem.id, problem.since));
     lab.after(2);
     lab.expect_well();
+}
+
+#[test]
+fn an_error_with_which_a_container_has_stopped_for_a_shutdown_is_no_crash() {
+    let mut lab = running("deployments.apps", Some(1));
+    let (pod, started) = (&lab.pod_names()[0], lab.world.now);
+    lab.after(2);
+    lab.annotate("nodes//n1", SHUTDOWN, json!(lab.world.now));
+    let mut exit = lab.exit("Error", 143);
+    exit["terminated"]["startedAt"] = json!(started);
+    let restarted = |count: u32, exit: Value| {
+        let state = json!({"running": {}});
+        json!({"restartCount": count, "state": state, "lastState": exit})
+    };
+    lab.set_container(pod, "Running", true, restarted(3, exit));
+    assert!(lab.after(2).problems.is_empty());
+    lab.set_container(pod, "Running", true, restarted(4, lab.exit("Error", 143)));
+    lab.expect(0, &["PodsCrashing"]);
 }
 
 /// `KubePodNotReady`, `KubeletPodStartUpLatencyHigh`
