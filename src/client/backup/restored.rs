@@ -115,7 +115,7 @@ fn path_of(resource: &str, namespace: Option<&str>) -> String {
 }
 
 /// The ID with which the restore can be repeated later. A member keeps a copy of a `latest` snapshot if any of its objects
-/// was missing. Otherwise newer ones soon replace it, and serve as well.
+/// was missing, or says in each failure that it could not. Otherwise newer ones soon replace it, and serve as well.
 pub fn lasting_snapshot(report: &RestoreReport) -> Option<&str> {
     Some(&*report.snapshot).filter(|id| !id.is_empty() && !id.starts_with(LATEST_PREFIX))
 }

@@ -247,6 +247,7 @@ impl Backups {
             });
         }
         let has_work = !plan.steps.is_empty() || !plan.report.failed.is_empty();
+        let mut is_passing = false;
         if has_work && !request.dry_run && opened.snapshot.kind == SnapshotKind::Latest {
             // The restore's own writes soon displace this snapshot, but the operator may have to repeat the restore.
             let kept = self
@@ -255,11 +256,20 @@ impl Backups {
             match kept.await {
                 Ok(id) => opened.snapshot.id = id,
                 // A store that is full, or is only read, must still restore.
-                Err(error) => tracing::warn!(%error, "cannot keep the restored snapshot"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot keep the restored snapshot");
+                    is_passing = true;
+                }
             }
         }
         let images = self.images.as_deref().map(|images| (images, &opened.view));
         let mut report = restore::execute(plan, &self.reporter, request, images).await;
+        for failure in report.failed.iter_mut().filter(|_| is_passing) {
+            failure.note = format!(
+                "{}. The store kept no copy of this snapshot, and newer ones lack what is missing, so repeat this with --from {}",
+                failure.note, opened.snapshot.id
+            );
+        }
         report.skipped.extend(opened.unreadable);
         (report.snapshot, report.time) = (opened.snapshot.id, opened.snapshot.time);
         Ok((report, namespaces))
