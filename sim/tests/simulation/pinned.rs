@@ -15,7 +15,9 @@ fn assert_passes(scenario_name: &str, seed: u64) {
         env!("CARGO_MANIFEST_DIR")
     );
     let list = std::fs::read_to_string(&path).expect("the list should exist");
-    let mut plan = scenario.plan(seed).replaying(&list.parse().unwrap());
+    let mut plan = scenario
+        .plan(seed)
+        .replaying(&list.parse().expect("the list should be valid"));
     if !plan.spares_majority {
         // These lists are of storms without disks, in which a majority survives.
         plan = Plan {
