@@ -339,6 +339,7 @@ keep_logs() {
   for log in "$files"/[0-9]*/log; do
     [[ ! -f "$log" ]] || cp "$log" "$folder/machine-$(basename "${log%/log}").log"
     [[ ! -d "${log%/log}/var-log/pods" ]] || cp -r "${log%/log}/var-log/pods" "$folder/"
+    [[ ! -f "${log%/log}/init" ]] || cp "/proc/$(<"${log%/log}/init")/mounts" "$folder/mounts-$(basename "${log%/log}")"
   done
   {
     ask status && k get nodes,pods,pvc,pv,events --all-namespaces -o wide

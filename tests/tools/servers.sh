@@ -42,8 +42,32 @@ rent() {
 # import_image N: gives a server with a node its image again.
 import_image() { "$tools/image-of" "$files/busybox" busybox:1.36 | on "$1" /usr/local/bin/kagero image import - >/dev/null; }
 
+note_own_cgroups() { on "$1" sh -c "grep -ahosE 'kagero/[0-9a-f]{16}' /proc/[0-9]*/cgroup" >>"$files/$1/cgroups" || true; }
+
+# cut_power N…
+cut_power() {
+  local n
+  for n; do note_own_cgroups "$n"; done
+  power_off "$@"
+}
+
+# power_on N…: a real machine boots without the cgroups of its earlier containers, which a rolled-back disk does not know.
+power_on() {
+  local n group folder
+  for n; do
+    while read -r group; do
+      for folder in /sys/fs/cgroup/{,*/}"$group"; do
+        [[ ! -d "$folder" ]] || await "the end of $folder" find "$folder" -depth -type d -delete
+      done
+    done < <(sort -u "$files/$n/cgroups")
+  done
+  boot "$@"
+}
+
 # halt N: as `poweroff` does. Like systemd, it kills a node that takes too long.
 halt() {
+  note_own_cgroups "$1"
+  note_cgroups
   touch "$files/$1"/{stopping,off}
   terminate "$1"
   within "$SHUTDOWN_SECONDS" is_off "$1" || step "node $1 is killed after $SHUTDOWN_SECONDS s"

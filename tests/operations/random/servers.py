@@ -33,7 +33,7 @@ class Servers:
         return machine
 
     def boot(self, *machines: Machine) -> None:
-        self.call("boot", *machines)
+        self.call("power_on", *machines)
         for machine in machines:
             machine.power = Power.ON
 
@@ -41,7 +41,7 @@ class Servers:
         for machine in machines:
             machine.power = Power.OFF
             machine.outages += 1
-        self.call("halt" if is_clean else "power_off", *machines)
+        self.call("halt" if is_clean else "cut_power", *machines)
 
     def give_back(self, machine: Machine) -> None:
         if machine.power is Power.ON:
