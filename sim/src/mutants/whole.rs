@@ -126,7 +126,8 @@ fn copy_sources(copy: &Path) -> Result<()> {
     ensure!(listed.status.success(), "git cannot list the sources");
     for file in String::from_utf8(listed.stdout)?.split_terminator('\0') {
         let (source, target) = (Path::new(ROOT).join(file), copy.join(file));
-        if !source.is_file() {
+        // The checkout's configuration applies to the copy, and a second one would repeat its flags.
+        if !source.is_file() || file.starts_with(".cargo/") {
             continue;
         }
         let mut content = fs::read(&source)?;

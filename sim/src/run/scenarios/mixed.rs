@@ -13,7 +13,9 @@ mod workloads;
 
 use std::time::Duration;
 
+use kagero_records::claim_backups::ClaimBackups;
 use kagero_records::problems::{Overview, PATH, Problem, Reason};
+use kagero_resource::ObjectKey;
 use kagero_settings::choices::SyncChoice;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -25,7 +27,7 @@ use self::tenant::Tenants;
 use self::workloads::Workloads;
 use super::copies::{Event, SORTS, Sort, Story};
 use super::operators::{Action, Operator, wait_for};
-use super::shop::Shop;
+use super::shop::{NAME, NAMESPACE, Shop};
 use super::spot_storm::maybe_shrink_limits;
 use super::steps::wait_for_cluster;
 use crate::world::{Dice, Plan, World};
@@ -47,6 +49,8 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 
 const HURRIED: &str = "mixed: a fault came right after a command";
 const STEP_COUNT: usize = 6;
+/// The manual promises the next try of a failed backup within this time.
+const BACKUP_RETRY_TIME_MAX: Duration = Duration::from_mins(10);
 /// What may be listed although all is in order again.
 const AFTERMATH: [Reason; 2] = [Reason::NodeFlapping, Reason::FolderFound];
 
@@ -327,6 +331,17 @@ impl Mix {
         self.repository.mend_all(&self.database.shop);
         self.settle().await?;
         self.workloads.await_scheduled_job(self.shop()).await?;
+        let (claim, end) = (
+            ObjectKey::new(NAMESPACE, NAME),
+            self.world.elapsed() + BACKUP_RETRY_TIME_MAX,
+        );
+        while ClaimBackups::of(&self.shop().view(), &claim)
+            .failure
+            .is_some()
+            && self.world.elapsed() < end
+        {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        }
         wait_for(&self.world, "an empty list of problems", async || {
             let answer = self
                 .shop()
