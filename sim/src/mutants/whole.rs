@@ -40,13 +40,13 @@ const MUTANTS: [Mutant; 3] = [
         )],
     },
     Mutant {
-        name: "volume-leaves-before-its-pod",
-        description: "a departing machine saves a volume while its pod still writes",
+        name: "departure-saves-no-volume",
+        description: "a departing machine never uploads the volume that is to follow its pod",
         budget: SEEDS,
         patches: &[(
             "src/actors/volumes/moves.rs",
-            "Ok(true) => POLL_INTERVAL,",
-            "Ok(true) if IS_PLANTED => return true, Ok(true) => POLL_INTERVAL,",
+            "async fn save(&self, name: &str, move_id: u64) {",
+            "async fn save(&self, name: &str, move_id: u64) { if IS_PLANTED { return; }",
         )],
     },
 ];
