@@ -24,6 +24,7 @@ use kagero_env::lanes::OnLane;
 use kagero_env::network::{Listener, PeerRole};
 use kagero_epochs::membership::workers::WorkerService;
 use kagero_keeping::follow::service::FollowerService;
+use kagero_keeping::sharing::BlobServer;
 use kagero_machine::worker::agent::NodeAgent;
 use kagero_machine::worker::session::{
     LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
@@ -110,16 +111,18 @@ impl PeerPort {
             self.workers.cluster_view.clone(),
             0,
         )));
-        self.serve_all(listener, lender, None).await;
+        let blobs = BlobServer::new(None, self.workers.clone(), self.budget.clone());
+        self.serve_all(listener, lender, None, blobs).await;
     }
 
-    /// Like [`Self::serve`], and serves the backups of other nodes' volumes, and the questions about problems.
+    /// Like [`Self::serve`], and serves the backups of other nodes' volumes, the questions about problems, and images.
     #[doc(hidden)]
     pub async fn serve_all(
         self,
         listener: Box<dyn Listener>,
         lender: OnLane<Lender>,
         watchman: Option<Recipient<Question>>,
+        blobs: BlobServer,
     ) {
         let depot = Rc::new(DepotServer::new(
             lender,
@@ -132,7 +135,12 @@ impl PeerPort {
             let tasks = FairTasks::start();
             tasks.spawn(
                 TaskFlow::default(),
-                accept(listener, Rc::new(self), depot, watchman, leave_group),
+                accept(
+                    listener,
+                    Rc::new(self),
+                    (depot, watchman, Rc::new(blobs)),
+                    leave_group,
+                ),
             );
             std::future::pending::<()>().await;
         });
@@ -172,8 +180,7 @@ impl PeerPort {
 async fn accept(
     mut listener: Box<dyn Listener>,
     port: Rc<PeerPort>,
-    depot: Rc<DepotServer>,
-    watchman: Option<Recipient<Question>>,
+    (depot, watchman, blobs): (Rc<DepotServer>, Option<Recipient<Question>>, Rc<BlobServer>),
     leave_group: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -189,8 +196,8 @@ async fn accept(
                     continue;
                 }
                 let (port, budget) = (port.clone(), port.budget.clone());
-                let (depot, watchman, leave_group) =
-                    (depot.clone(), watchman.clone(), leave_group.clone());
+                let (depot, watchman, blobs) = (depot.clone(), watchman.clone(), blobs.clone());
+                let leave_group = leave_group.clone();
                 let is_unauthenticated = peer_role == PeerRole::Unauthenticated;
                 let is_member = peer_role == PeerRole::Member;
                 let task = async move {
@@ -200,6 +207,9 @@ async fn accept(
                         }
                         Ok(Accepted::Inquiry(stream, question)) => {
                             inquiry::serve(stream, &peer_role, question, watchman).await;
+                        }
+                        Ok(Accepted::Blobs(stream, request)) => {
+                            blobs.serve(stream, &peer_role, request).await;
                         }
                         Ok(Accepted::General(
                             AcceptedConnection {

@@ -23,7 +23,7 @@ use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
 use jiff::Timestamp;
-use kagero_images::Credentials;
+use kagero_images::{Credentials, Neighbours};
 use tokio::sync::{mpsc, watch};
 
 pub use self::fence::Fence;
@@ -207,6 +207,10 @@ pub trait ContainerRuntime {
     async fn describe_image(&self, _image: &str) -> Result<Option<ImageFacts>, ListError> {
         Ok(None)
     }
+
+    /// Lets the runtime share public images with other nodes. One that does not pull them itself ignores the call.
+    #[doc(hidden)]
+    fn share_images(&self, _neighbours: Neighbours) {}
 
     /// Pulls an image. Returns its digest or id. `secrets` holds the content of the pod's `imagePullSecrets`, in
     /// Docker's format.

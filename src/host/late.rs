@@ -23,6 +23,7 @@ use kagero_env::runtime::{
     VersionError, VolumeError,
 };
 use kagero_env::volumes::VolumeStore;
+use kagero_images::Neighbours;
 use kagero_records::image_facts::ImageFacts;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -42,6 +43,7 @@ pub struct LateRuntime {
     pod_range: RefCell<Option<String>>,
     /// What the real runtime is told when it works.
     listed_addresses: RefCell<Vec<IpAddr>>,
+    neighbours: RefCell<Option<Neighbours>>,
     /// `None` if the runtime will never have a gateway.
     gateway: Option<watch::Sender<Option<Gateway>>>,
     network_warning: watch::Sender<Option<String>>,
@@ -63,6 +65,7 @@ impl LateRuntime {
             volumes,
             pod_range: RefCell::default(),
             listed_addresses: RefCell::default(),
+            neighbours: RefCell::default(),
             gateway: has_pod_network.then(watch::Sender::default),
             network_warning: watch::Sender::default(),
             changed: watch::Sender::default(),
@@ -90,6 +93,9 @@ impl LateRuntime {
             warn!(%error, "trying again when the leader is heard");
         }
         runtime.note_listed_addresses(self.listed_addresses.take());
+        if let Some(neighbours) = self.neighbours.take() {
+            runtime.share_images(neighbours);
+        }
         let runtime = self.runtime.get_or_init(|| runtime);
         if let Some(gateway) = &self.gateway {
             relay(runtime.gateway(), gateway.clone());
@@ -257,6 +263,13 @@ impl ContainerRuntime for LateRuntime {
     async fn describe_image(&self, image: &str) -> Result<Option<ImageFacts>, ListError> {
         let runtime = self.opened(ListError::Unavailable)?;
         runtime.describe_image(image).await
+    }
+
+    fn share_images(&self, neighbours: Neighbours) {
+        match self.runtime.get() {
+            Some(runtime) => runtime.share_images(neighbours),
+            None => *self.neighbours.borrow_mut() = Some(neighbours),
+        }
     }
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {

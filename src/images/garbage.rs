@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use kagero_image_format::digest::Digest;
@@ -133,23 +134,30 @@ impl ImageStore {
         });
         let result = removed.map_err(|error| self.store_error(error))?;
         self.sweep().map_err(|error| self.store_error(error))?;
-        result
+        result?;
+        // The cache does not know which blobs are this image's.
+        let cleared = self.cache.clear();
+        Ok(cleared.map_err(|error| self.store_error(error))?)
     }
 
-    /// Removes the leftovers of interrupted pulls and removals. If the disk is too full, also removes unused images,
-    /// the least recently used first. Imported images are never removed. Call this function periodically, on a thread
+    /// Removes the leftovers of interrupted pulls and removals. If the disk is too full, also removes the blobs
+    /// that are kept for other nodes, and then unused images, the least recently used first.
+    /// Imported images are never removed. Call this function periodically, on a thread
     /// that may block.
     pub fn collect(&self, limits: Limits, now: SystemTime) -> Result<CollectionReport, StoreError> {
         let collect = || {
             self.layers.sync()?;
             self.sweep()?;
+            self.cache.remove_unused(now)?;
             let mut report = CollectionReport {
-                percent: self.percent_used()?,
+                percent: percent_used(&self.directory)?,
                 ..CollectionReport::default()
             };
             if report.percent < limits.high_percent {
                 return Ok(report);
             }
+            self.cache.clear()?;
+            report.percent = percent_used(&self.directory)?;
             while report.percent > limits.low_percent {
                 let Some(names) =
                     self.remove_least_recently_used(limits.unused_duration_min, now)?
@@ -159,7 +167,7 @@ impl ImageStore {
                 };
                 report.removed.extend(names);
                 self.sweep()?;
-                report.percent = self.percent_used()?;
+                report.percent = percent_used(&self.directory)?;
             }
             Ok(report)
         };
@@ -211,12 +219,12 @@ impl ImageStore {
                 .collect())
         })
     }
+}
 
-    /// The disk usage in percent. Free blocks that are reserved for root are left out of the total, as `df` does.
-    fn percent_used(&self) -> io::Result<u8> {
-        let disk = statvfs(&self.directory)?;
-        let used = disk.f_blocks.saturating_sub(disk.f_bfree);
-        let total = (used + disk.f_bavail).max(1);
-        Ok((used * 100).div_ceil(total) as u8)
-    }
+/// The usage of a directory's disk in percent. Free blocks that are reserved for root are left out of the total, as `df` does.
+pub(crate) fn percent_used(directory: &Path) -> io::Result<u8> {
+    let disk = statvfs(directory)?;
+    let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+    let total = (used + disk.f_bavail).max(1);
+    Ok((used * 100).div_ceil(total) as u8)
 }

@@ -1,6 +1,7 @@
 //! Pulls an image: fetches its manifest from a registry, then downloads the layers that the store does not have. Three
-//! layers are downloaded at a time, and each is unpacked as it arrives.
+//! layers are downloaded at a time, and each is unpacked as it arrives. `sharing.rs` spares the registry what other nodes have.
 
+use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -16,10 +17,11 @@ use tokio::time::{Duration, sleep};
 use crate::Credentials;
 use crate::ImageError;
 use crate::catalog::Origin;
-use crate::layer::{self, FreeSpace};
-use crate::layers::{DownloadLock, LayerLock};
+use crate::layer::{self, FreeSpace, LayerSummary};
+use crate::layers::{DownloadLock, LayerLock, PartialLayer};
 use crate::lock::Lock;
 use crate::registry::{Registry, Source, pipe};
+use crate::sharing::{Neighbours, Sharing, Supply};
 use crate::store::{Image, ImageStore};
 
 /// The maximum number of layers of one image that are downloaded and unpacked at the same time.
@@ -50,11 +52,12 @@ impl ImageStore {
         progress: &watch::Sender<Progress>,
     ) -> Result<Image, ImageError> {
         let reference = parse_name(name)?;
+        let neighbours = self.neighbours.get().filter(|it| (it.exist)());
         let mirrors = self.options.mirrors.get(&reference.registry);
         for mirror in mirrors.into_iter().flatten() {
             let source = Source::mirror(mirror, &reference.registry)?;
             match self
-                .pull_from(source, &reference, credentials, progress)
+                .pull_from(source, &reference, credentials, neighbours, progress)
                 .await
             {
                 Err(error @ (ImageError::DiskFull(_) | ImageError::Store(_))) => return Err(error),
@@ -68,6 +71,7 @@ impl ImageStore {
             Source::origin(&reference.registry),
             &reference,
             credentials,
+            neighbours,
             progress,
         )
         .await
@@ -79,7 +83,7 @@ impl ImageStore {
         let registry = &reference.registry;
         let source = Source::mirror(&format!("http://{address}/{registry}"), registry)?;
         let progress = watch::Sender::new(Progress::default());
-        self.pull_from(source, &reference, &Credentials::default(), &progress)
+        self.pull_from(source, &reference, &Credentials::default(), None, &progress)
             .await
     }
 
@@ -88,6 +92,7 @@ impl ImageStore {
         source: Source,
         reference: &Reference,
         credentials: &Credentials,
+        neighbours: Option<&Neighbours>,
         progress: &watch::Sender<Progress>,
     ) -> Result<Image, ImageError> {
         progress.send_replace(Progress::default());
@@ -103,13 +108,30 @@ impl ImageStore {
         {
             return Ok(image);
         }
-        let registry = self.client_for(&source, reference, credentials).await?;
-        let (image, manifest) = self.fetch_description(&registry, reference).await?;
+        let mut sources = Sources {
+            registry: self.client_for(&source, reference, credentials).await?,
+            sharing: None,
+        };
+        let mut named_digest = None;
+        if let Some(neighbours) = neighbours {
+            // This answer also shows that the registry lets this pull have the image.
+            let version = version_of(reference);
+            named_digest = sources.registry.digest(version).await?;
+            if named_digest.is_none() {
+                // A refused HEAD has used up the client's logins.
+                sources.registry = self.client_for(&source, reference, credentials).await?;
+            }
+            let no_logins = Credentials::default();
+            let anonymous = self.client_for(&source, reference, &no_logins).await?;
+            sources.sharing = Some(Sharing::new(self, neighbours, anonymous, version));
+        }
+        let described = self.fetch_description(&sources, reference, named_digest);
+        let (image, manifest) = described.await?;
         self.check_free_space(reference, &image, &manifest)?;
         let layers = image.layers.iter().zip(&manifest.layers);
         // Collected, because the compiler cannot prove that a future with this closure is `Send`.
         let downloads: Vec<_> = layers
-            .map(|(id, layer)| self.ensure_layer(&registry, id, layer, progress))
+            .map(|(id, layer)| self.ensure_layer(&sources, id, layer, progress))
             .collect();
         let locks: Vec<Lock> = stream::iter(downloads)
             .buffer_unordered(CONCURRENT_LAYERS_MAX)
@@ -150,21 +172,19 @@ impl ImageStore {
         let Some(stored_digest) = self.digest_of(&name)? else {
             return Ok(None);
         };
-        let version = match &reference.version {
-            Version::Tag(tag) => tag,
-            Version::Digest(digest) => digest.as_str(),
-        };
         let _slot = self.digest_checks.take(source.to_string()).await;
         let registry = self.client_for(source, reference, credentials).await?;
-        let is_same = registry.digest(version).await? == Some(stored_digest);
+        let is_same = registry.digest(version_of(reference)).await? == Some(stored_digest);
         Ok(if is_same { self.find(&name)? } else { None })
     }
 
-    /// Fetches the manifest and the configuration, and verifies their digests.
+    /// Fetches the manifest and the configuration, and verifies their digests. `known_digest` is the one that the
+    /// registry has reported for the name.
     async fn fetch_description(
         &self,
-        registry: &Registry,
+        sources: &Sources<'_>,
         reference: &Reference,
+        mut known_digest: Option<Digest>,
     ) -> Result<(ImageDescription, Manifest), ImageError> {
         let name = reference.to_string();
         let (mut version, mut expected_digest) = match &reference.version {
@@ -174,7 +194,7 @@ impl ImageStore {
         let mut top_level_digest = None;
         let mut listed_for = None;
         for _ in 0..=INDEX_DEPTH_MAX {
-            let text = registry.manifest(&version).await?;
+            let text = sources.manifest(&version, known_digest.as_ref()).await?;
             let manifest_digest = expected_digest.take().unwrap_or_else(|| Digest::of(&text));
             manifest::verify_digest(&name, &text, &manifest_digest)?;
             let top_level_digest = top_level_digest.get_or_insert_with(|| manifest_digest.clone());
@@ -183,11 +203,12 @@ impl ImageStore {
                     let chosen = self.options.platform.choose_from_index(&name, &index)?;
                     version = chosen.digest.to_string();
                     expected_digest = Some(chosen.digest.clone());
+                    known_digest.clone_from(&expected_digest);
                     listed_for = chosen.platform.clone().or(listed_for);
                 }
                 Document::Manifest(manifest) => {
                     let id = manifest.config.digest.clone();
-                    let config = registry.small_blob(&id).await?;
+                    let config = sources.configuration(&id).await?;
                     manifest::verify_digest(&name, &config, &id)?;
                     let layers = manifest::layer_ids(
                         &name,
@@ -235,7 +256,12 @@ impl ImageStore {
             .zip(&manifest.layers)
             .filter(|(id, _)| !self.layers.has(id));
         let needed = missing_layers.fold(0, |sum: u64, (_, layer)| sum.saturating_add(layer.size));
-        let free = FreeSpace::of(&self.directory)?.free_bytes();
+        let mut free = FreeSpace::of(&self.directory)?.free_bytes();
+        if needed > free {
+            let cleared = self.cache.clear();
+            cleared.map_err(|error| self.store_error(error))?;
+            free = FreeSpace::of(&self.directory)?.free_bytes();
+        }
         if needed > free {
             let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
             let reason = format!(
@@ -250,7 +276,7 @@ impl ImageStore {
     /// cannot be removed. `id` is the digest of the uncompressed layer, and `layer` describes the compressed blob.
     async fn ensure_layer(
         &self,
-        registry: &Registry,
+        sources: &Sources<'_>,
         id: &Digest,
         layer: &Descriptor,
         progress: &watch::Sender<Progress>,
@@ -263,7 +289,7 @@ impl ImageStore {
                 // before releasing the layer's lock, so that no other download can finish in between.
                 LayerLock::Missing(_lock) => self
                     .layers
-                    .try_lock_download(&registry.url(), &layer.digest)
+                    .try_lock_download(&sources.registry.url(), &layer.digest)
                     .map_err(store_error)?,
                 LayerLock::Busy => None,
             };
@@ -273,7 +299,7 @@ impl ImageStore {
             };
             progress.send_modify(|progress| progress.total += layer.size);
             let lock = self
-                .download_layer(registry, id, layer, progress, download_lock)
+                .download_layer(sources, id, layer, progress, download_lock)
                 .await?;
             // Another process may lock or remove the layer during the downgrade.
             if lock.downgrade().map_err(store_error)? && self.layers.has(id) {
@@ -282,40 +308,127 @@ impl ImageStore {
         }
     }
 
-    /// Downloads, unpacks and verifies a layer, and adds it to the store. Returns the layer's lock.
+    /// Fetches, unpacks and verifies a layer, and adds it to the store. Returns the layer's lock.
     async fn download_layer(
         &self,
-        registry: &Registry,
+        Sources { registry, sharing }: &Sources<'_>,
         id: &Digest,
         layer: &Descriptor,
         progress: &watch::Sender<Progress>,
         download_lock: DownloadLock,
     ) -> Result<Lock, ImageError> {
+        // The slot comes before the turn, so that no node waits for a pull that is itself waiting.
         let _slot = self.downloads.take(registry.url()).await;
-        let digest = layer.digest.clone();
-        let (blob_download, mut reader) = pipe(&digest, layer.size);
-        let (store, id) = (self.clone(), id.clone());
-        let unpack = move || {
-            let partial_layer = store
-                .layers
-                .create_partial_layer(download_lock.name())
-                .map_err(|error| store.store_error(error))?;
-            let (diff_id, summary) = layer::unpack(&mut reader, &partial_layer.content_dir())?;
-            let downloaded_digest = reader.digest();
-            if downloaded_digest != digest || diff_id != id {
-                let reason = format!(
-                    "layer {digest} arrived with the digest {downloaded_digest} and the diff id {diff_id} (expected {id}); its source is damaged"
-                );
-                return Err(ImageError::Corrupt(reason));
+        let supply = match sharing {
+            Some(sharing) => sharing.find(registry, &layer.digest, layer.size).await,
+            None => Supply::Registry(None),
+        };
+        let on_received = |bytes| progress.send_modify(|progress| progress.received += bytes);
+        let (store, id, digest) = (self.clone(), id.clone(), layer.digest.clone());
+        let duty = match supply {
+            Supply::Registry(duty) => duty,
+            Supply::Neighbour(file) => {
+                on_received(layer.size);
+                let unpack = move || {
+                    let unpacked = store.unpack(BufReader::new(file), &download_lock)?;
+                    store.add_layer(unpacked, (&digest, &digest), &id)
+                };
+                return run_blocking(unpack).await;
             }
-            let committed = store.layers.commit_if_missing(partial_layer, &id, &summary);
-            Ok(committed.map_err(|error| store.store_error(error))?)
+        };
+        let (blob_download, mut reader) = pipe(&digest, layer.size);
+        reader.duty = duty;
+        let unpack = move || {
+            let unpacked = store.unpack(&mut reader, &download_lock)?;
+            let duty = reader.duty.take();
+            let lock = store.add_layer(unpacked, (&reader.digest(), &digest), &id)?;
+            Ok((lock, duty))
         };
         let unpacking = run_blocking(unpack);
-        let on_received = |bytes| progress.send_modify(|progress| progress.received += bytes);
         let (download_result, unpack_result) =
             tokio::join!(registry.download(blob_download, on_received), unpacking);
-        download_result.and(unpack_result)
+        let (lock, duty) = download_result.and(unpack_result)?;
+        if let (Some(sharing), Some(duty)) = (sharing, duty) {
+            let path = format!("blobs/{}", layer.digest);
+            sharing.offer(registry, (&layer.digest, &path), duty).await;
+        }
+        Ok(lock)
+    }
+
+    fn unpack(&self, blob: impl BufRead, lock: &DownloadLock) -> Result<Unpacked, ImageError> {
+        let partial_layer = self.layers.create_partial_layer(lock.name());
+        let partial_layer = partial_layer.map_err(|error| self.store_error(error))?;
+        let (diff_id, summary) = layer::unpack(blob, &partial_layer.content_dir())?;
+        Ok((partial_layer, diff_id, summary))
+    }
+
+    /// Adds a layer to the store, if its blob had the expected digest and its content has the expected `id`.
+    fn add_layer(
+        &self,
+        (partial_layer, diff_id, summary): Unpacked,
+        (arrived_digest, digest): (&Digest, &Digest),
+        id: &Digest,
+    ) -> Result<Lock, ImageError> {
+        if arrived_digest != digest || diff_id != *id {
+            let reason = format!(
+                "layer {digest} arrived with the digest {arrived_digest} and the diff id {diff_id} (expected {id}); its source is damaged"
+            );
+            return Err(ImageError::Corrupt(reason));
+        }
+        let committed = self.layers.commit_if_missing(partial_layer, id, &summary);
+        Ok(committed.map_err(|error| self.store_error(error))?)
+    }
+}
+
+/// A layer that is not verified yet, and the digest of its uncompressed archive.
+type Unpacked = (PartialLayer, Digest, LayerSummary);
+
+/// Where one pull gets its blobs.
+struct Sources<'a> {
+    registry: Registry,
+    sharing: Option<Sharing<'a>>,
+}
+
+impl Sources<'_> {
+    /// Fetches a manifest or index. Only one whose `digest` is known can come from a neighbour.
+    async fn manifest(
+        &self,
+        version: &str,
+        digest: Option<&Digest>,
+    ) -> Result<Vec<u8>, ImageError> {
+        let download = self.registry.manifest(version);
+        self.document(digest, &format!("manifests/{version}"), download)
+            .await
+    }
+
+    async fn configuration(&self, id: &Digest) -> Result<Vec<u8>, ImageError> {
+        let download = self.registry.small_blob(id);
+        self.document(Some(id), &format!("blobs/{id}"), download)
+            .await
+    }
+
+    async fn document(
+        &self,
+        digest: Option<&Digest>,
+        path: &str,
+        download: impl Future<Output = Result<Vec<u8>, ImageError>>,
+    ) -> Result<Vec<u8>, ImageError> {
+        match self.sharing.as_ref().zip(digest) {
+            Some((sharing, digest)) => {
+                sharing
+                    .document(&self.registry, (digest, path), download)
+                    .await
+            }
+            None => download.await,
+        }
+    }
+}
+
+/// The tag or the digest in a name.
+fn version_of(reference: &Reference) -> &str {
+    match &reference.version {
+        Version::Tag(tag) => tag,
+        Version::Digest(digest) => digest.as_str(),
     }
 }
 
@@ -325,7 +438,7 @@ fn parse_name(name: &str) -> Result<Reference, ImageError> {
 }
 
 /// Runs CPU-heavy or disk-blocking work on a separate thread.
-async fn run_blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ImageError> {
     #[expect(

@@ -3,6 +3,7 @@
 
 mod odd_images;
 mod registries;
+mod sharing;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use kagero_image_format::digest::Digest;
 use kagero_image_format::manifest::ImageDescription;
@@ -11,12 +11,14 @@ use kagero_image_format::platform::Platform;
 use kagero_image_format::specification::{Configuration, ImageConfig};
 
 use crate::ImageError;
+use crate::blob_cache::BlobCache;
 use crate::catalog::{Catalog, CatalogFiles, NameTarget, Origin, StoredImage};
 use crate::correction::Correction;
 use crate::layer::LayerSummary;
 use crate::layers::{LayerLock, Layers};
 use crate::lock::Lock;
 use crate::registry::Timeouts;
+use crate::sharing::Neighbours;
 use crate::slots::Slots;
 
 /// The maximum number of pulls that a store runs at once. Each may hold a manifest and a configuration of 4 MiB.
@@ -110,6 +112,8 @@ pub struct ImageStore {
     /// Asking whether a stored image is up to date has its own slots, so that a restart does not wait for large pulls.
     pub(crate) digest_checks: Arc<Slots>,
     pub(crate) downloads: Arc<Slots>,
+    pub(crate) cache: BlobCache,
+    pub(crate) neighbours: Arc<OnceLock<Neighbours>>,
 }
 
 impl ImageStore {
@@ -130,7 +134,15 @@ impl ImageStore {
             pulls: Arc::new(Slots::new(PULLS_MAX)),
             digest_checks: Arc::new(Slots::new(DIGEST_CHECKS_MAX)),
             downloads: Arc::new(Slots::new(DOWNLOADS_MAX)),
+            cache: BlobCache::of_store(directory),
+            neighbours: Arc::default(),
         })
+    }
+
+    /// Lets later pulls share public images with other nodes. Only the first call counts.
+    #[doc(hidden)]
+    pub fn share_with(&self, neighbours: Neighbours) {
+        self.neighbours.get_or_init(|| neighbours);
     }
 
     /// Returns the image with this name, digest or id, if all its layers are present. Records the current time as the

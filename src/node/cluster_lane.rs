@@ -11,7 +11,9 @@ use kagero_env::frames::Budget;
 use kagero_env::lanes::{LaneEnv, OnLane};
 use kagero_env::signer::Signer;
 use kagero_epochs::membership::workers::{CallQueue, RevocationCache, WorkerService};
+use kagero_images::BlobCache;
 use kagero_keeping::follow::service::FollowerService;
+use kagero_keeping::sharing::BlobServer;
 use kagero_protocol::dial::PeerIntroduction;
 use kagero_protocol::inquiry::Question;
 use kagero_volumes::backup::remote::Lender;
@@ -27,6 +29,7 @@ pub(super) async fn start(
     ends: Ends,
     options: &Options,
     (router, lender, watchman): (PeerRouter, Lender, Option<Recipient<Question>>),
+    blob_cache: Option<BlobCache>,
 ) -> Result<(), StartError> {
     let (config, history) = (options.consensus.clone(), options.history);
     let (leader_session, agent) = (router.leader_session.clone(), router.agent.clone());
@@ -72,7 +75,8 @@ pub(super) async fn start(
             followers,
             router,
         };
-        kagero_env::task::spawn(port.serve_all(listener, lender, watchman));
+        let blobs = BlobServer::new(blob_cache, port.workers.clone(), port.budget.clone());
+        kagero_env::task::spawn(port.serve_all(listener, lender, watchman, blobs));
         Ok(())
     });
     started.await

@@ -344,6 +344,9 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
     );
     let lanes = &*parts.lanes;
     let (images, registry) = registry::start(&env, &options, &actors, parts.pushed_images).await?;
+    if let Some(cache) = &parts.blob_cache {
+        registry::share_public_images(&env, &actors, cache.clone());
+    }
     let depots = backups::depots(&actors, &env, &options, parts.engine);
     let lender = backups::lender(&actors, &options, &depots);
     backups::watch_claims(&actors, settings.backup_volumes.clone())?;
@@ -440,7 +443,15 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
         actors.keep_addresses(&env, &options, addresses, warnings.clone(), port)
     });
     let services = (router, lender, watchman.map(Addr::recipient));
-    cluster_lane::start(peer_port, wiring.clone(), ends, &options, services).await?;
+    cluster_lane::start(
+        peer_port,
+        wiring.clone(),
+        ends,
+        &options,
+        services,
+        parts.blob_cache,
+    )
+    .await?;
     Ok(Node {
         peer_address,
         api_address,

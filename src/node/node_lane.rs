@@ -87,6 +87,7 @@ fn start_agent(
         let reports = ctx.address().recipient();
         let node_agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let node_agent = node_agent.with_leases(leases);
+        let node_agent = node_agent.with_sleepers(parts.sleepers.clone());
         let node_agent = node_agent.with_storage(parts.storage_drivers.clone(), id);
         let node_agent = if env.runtime.runs_pods() {
             node_agent.with_machine(env.machine.clone())

@@ -8,6 +8,7 @@ use kagero_apply::duty::Duty;
 use kagero_cluster::disk_link::{DiskLink, SyncWrites};
 use kagero_cluster::raft::peer::keeping::KeepingOptions;
 use kagero_env::Env;
+use kagero_env::checkpoint::Checkpoint;
 use kagero_env::devices::Devices;
 use kagero_env::lanes::{Lanes, OneThread};
 use kagero_env::objects::{Objects, ObjectsError};
@@ -16,6 +17,7 @@ use kagero_env::state_files::{JournalFolder, ReservedFiles};
 use kagero_env::storage_drivers::StorageDrivers;
 use kagero_epochs::disk::{self, Disk};
 use kagero_epochs::membership::joiner::precautions::Precautions;
+use kagero_images::BlobCache;
 use kagero_keeping::registry::PackProgram;
 use kagero_leader::manifests::follow::Repository;
 use kagero_machine::addresses::AddressOptions;
@@ -62,12 +64,16 @@ pub struct Parts {
     pub repository: Option<Repository>,
     /// The folder for pushed images, unless [`Options::registry`] names one. The first push creates it.
     pub pushed_images: Option<PathBuf>,
+    /// With it, the node shares public images with other nodes.
+    pub blob_cache: Option<BlobCache>,
     /// With it, the node stores its program as an image on request.
     pub program: Option<PackProgram>,
     /// With it, the node serves storage drivers.
     pub storage_drivers: Option<Rc<dyn StorageDrivers>>,
     /// With it, the node serves device plug-ins.
     pub devices: Option<Rc<Devices>>,
+    /// With it, the node's next process can wake sleeping pods before it has a leader.
+    pub sleepers: Option<Rc<dyn Checkpoint>>,
     /// What the node also does while it leads.
     pub duty: Option<Rc<dyn Duty>>,
     /// With it, the node takes part in the list of problems.
@@ -97,9 +103,11 @@ impl Default for Parts {
             upload_spool: None,
             repository: None,
             pushed_images: None,
+            blob_cache: None,
             program: None,
             storage_drivers: None,
             devices: None,
+            sleepers: None,
             duty: None,
             watching: None,
             keeps_history: false,

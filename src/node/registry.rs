@@ -1,4 +1,4 @@
-//! Starts the node's registry for pushed images.
+//! Starts the node's registry for pushed images, and the sharing of public ones.
 //!
 //! Part of `node.rs`.
 
@@ -12,11 +12,13 @@ use kagero_env::Env;
 use kagero_env::lanes::OnLane;
 use kagero_epochs::archive::Archive;
 use kagero_http::{serve_pulls, serve_registry};
-use kagero_images::Blobs;
+use kagero_images::{BlobCache, Blobs};
 use kagero_keeping::registry::Registry;
 use kagero_keeping::registry::backups::ImageBackups;
 use kagero_keeping::registry::image_service::ImageService;
+use kagero_keeping::sharing::BlobClient;
 use kagero_machine::worker::agent::pushed_images::{PullPort, UsePullPort};
+use kagero_protocol::blob_sharing::Holder;
 
 use super::contact::listen_error_mapper;
 use super::{NodeActors, Options, StartError};
@@ -83,6 +85,18 @@ pub(super) fn replicate(
     let backups = archive.map(|archive| ImageBackups::new(archive, own, Rc::clone(registry)));
     kagero_env::task::spawn(Rc::clone(registry).replicate(backups.clone()));
     backups
+}
+
+/// Connects the runtime's pulls to the other nodes.
+pub(super) fn share_public_images(env: &Env, actors: &NodeActors, cache: BlobCache) {
+    let own = Holder {
+        node: actors.wiring.contact.name.clone(),
+        address: actors.wiring.contact.address.clone(),
+    };
+    let (session, view) = (&actors.leader_session, actors.cluster_view.clone());
+    let (network, session) = (env.network.clone(), session.clone().recipient());
+    let neighbours = BlobClient::start(own, cache, network, session, view);
+    env.runtime.share_images(neighbours);
 }
 
 async fn listen(env: &Env, port: u16, registry: &Rc<Registry>) -> Result<(), StartError> {

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+use super::blob_sharing::BlobRequest;
 use super::inquiry::Inquiry;
 use super::wire::{FromDialler, FromListener, ToCaller};
 
@@ -48,6 +49,9 @@ struct Hello {
     /// The connection is only for this question. Release 617c2f7c ignores this too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     inquiry: Option<Inquiry>,
+    /// The connection is only for this request. Releases up to 0.2.0 ignore this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    blobs: Option<Box<BlobRequest>>,
     /// Whether the dialling node reads the packed updates of `actors/keeping/follow/packing.rs`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unpacks: bool,
@@ -73,6 +77,7 @@ impl Hello {
             slows: true,
             backups_of: None,
             inquiry: None,
+            blobs: None,
             unpacks: false,
             reads_warnings: false,
         }
@@ -90,6 +95,7 @@ pub struct PeerIntroduction {
 
 const PROTOCOL_VERSION: u32 = 1;
 const NO_MEMBER: &str = "the node there has no cluster secret";
+const NO_NODE: &str = "no node of this cluster answers there";
 
 /// How many times less often a worker's connections check each other in a cluster with this many nodes. So 5,000 idle
 /// nodes cost the members no more than 1,000.
@@ -198,13 +204,30 @@ pub(crate) async fn dial_for_inquiry(
     expect_node(&peer_role, node, token).map(|()| stream)
 }
 
+/// Like [`dial`], for one request about blobs. The remote node may be a worker.
+pub(crate) async fn dial_for_blobs(
+    network: &dyn Network,
+    address: &str,
+    request: BlobRequest,
+) -> Result<BoxStream, DialError> {
+    let hello = Hello {
+        blobs: Some(Box::new(request)),
+        ..Hello::new()
+    };
+    // A node that sends images to others may be slow to answer.
+    match connect(network, address, hello, VITAL_DIAL_TIMEOUTS).await? {
+        (stream, PeerRole::Member | PeerRole::Worker(_)) => Ok(stream),
+        (_, PeerRole::Unauthenticated) => Err(io_error(NO_NODE)),
+    }
+}
+
 fn expect_node(peer_role: &PeerRole, node: &str, token: Option<&str>) -> Result<(), DialError> {
     match peer_role {
         PeerRole::Member if token.is_none() => Ok(()),
         PeerRole::Worker(worker) if worker.node == node && token == Some(worker.token.as_str()) => {
             Ok(())
         }
-        PeerRole::Unauthenticated => Err(io_error("no node of this cluster answers there")),
+        PeerRole::Unauthenticated => Err(io_error(NO_NODE)),
         _ => Err(DialError::OtherNode),
     }
 }
@@ -318,7 +341,9 @@ pub async fn receive_hello_with_budget(
 ) -> Result<AcceptedConnection, ConnectionError> {
     match receive_any_hello(stream, budget).await? {
         Accepted::General(connection, _) => Ok(connection),
-        Accepted::Backups(..) | Accepted::Inquiry(..) => Err(ConnectionError::WrongProtocol),
+        Accepted::Backups(..) | Accepted::Inquiry(..) | Accepted::Blobs(..) => {
+            Err(ConnectionError::WrongProtocol)
+        }
     }
 }
 
@@ -330,6 +355,8 @@ pub enum Accepted {
     Backups(BoxStream, String),
     /// It brings this question.
     Inquiry(BoxStream, Inquiry),
+    /// It brings this request.
+    Blobs(BoxStream, BlobRequest),
 }
 
 /// Like [`receive_hello_with_budget`], for all kinds of connections.
@@ -347,6 +374,9 @@ pub async fn receive_any_hello(
     }
     if let Some(inquiry) = hello.inquiry {
         return Ok(Accepted::Inquiry(stream, inquiry));
+    }
+    if let Some(request) = hello.blobs {
+        return Ok(Accepted::Blobs(stream, *request));
     }
     let (outbox, inbox) = frames::open_with_budget(stream, budget);
     if hello.slows {

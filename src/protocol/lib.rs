@@ -1,6 +1,7 @@
 //! The messages between nodes and between actors, their format on the wire, their errors, and the connections that
 //! carry them.
 
+pub mod blob_sharing;
 pub mod commit;
 pub mod current_leader;
 pub mod departure;

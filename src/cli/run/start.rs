@@ -7,6 +7,7 @@ use std::rc::Rc;
 use anyhow::Context;
 use kagero_apply::manifests::Manifest;
 use kagero_client::addresses::ip;
+use kagero_env::checkpoint::FileCheckpoint;
 use kagero_env::devices;
 use kagero_env::hook::HookFile;
 use kagero_env::lanes::Threads;
@@ -190,6 +191,7 @@ impl Run {
             upload_spool: Some(Spool::new(runtime_options.data_dir.clone())),
             repository: input.repository,
             pushed_images: Some(runtime_options.data_dir.join(containers::REGISTRY_FOLDER)),
+            blob_cache: Some(kagero_images::BlobCache::of_store(&self.image_dir)),
             program: Some(tenant::pack_program),
             duty: Some(Rc::new(kagero_tenant::Keeper {
                 program: Rc::new(tenant::ThisProgram),
@@ -205,6 +207,7 @@ impl Run {
         let keeps_copies = parts.reserved.is_some();
         parts.lacks_disk = self.local_snapshots && !keeps_copies;
         if env.runtime.runs_pods() {
+            parts.sleepers = Some(Rc::new(FileCheckpoint::new(run_dir.join("sleepers"))));
             let settings = devices::Settings::new(run_dir, &runtime_options.data_dir);
             parts.devices = Some(devices::Devices::open(settings, env.clock.clone()).await);
             parts.storage_drivers = Some(Rc::new(DriverSockets::new(&runtime_options.data_dir)));

@@ -651,6 +651,10 @@ impl ContainerRuntime for NativeRuntime {
         }))
     }
 
+    fn share_images(&self, neighbours: kagero_images::Neighbours) {
+        self.inner.images.share_with(neighbours);
+    }
+
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {
         if crate::self_image::is_meant(image) {
             return self.provide_built_in_image().await;

@@ -37,6 +37,8 @@ pub(super) struct AuthState {
     was_accepted: bool,
     /// The first error for refused credentials. It is reported when no login is left.
     first_refusal: Option<ImageError>,
+    /// Whether any authorization so far was obtained with a login.
+    pub has_sent_login: bool,
 }
 
 /// The authentication scheme that a registry asks for in `WWW-Authenticate`.
@@ -66,6 +68,7 @@ impl AuthState {
             challenge: None,
             was_accepted: false,
             first_refusal: None,
+            has_sent_login: false,
         }
     }
 
@@ -132,6 +135,7 @@ impl AuthState {
             match result {
                 Ok(Some(authorization)) => {
                     self.authorization = Some(authorization);
+                    self.has_sent_login |= self.current_login.is_some();
                     self.generation += 1;
                     return Ok(());
                 }

@@ -1,7 +1,7 @@
 //! Streams a blob (a compressed layer) from a registry to the thread that unpacks it. If the connection breaks or
 //! stalls, the download resumes on a new connection.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Read, Write};
 
 use bytes::{Buf, Bytes};
 use kagero_image_format::digest::{Digest, Hasher};
@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Failure, Registry, Retries, transport_error};
 use crate::ImageError;
+use crate::sharing::{Duty, log_cache_error};
 
 /// The maximum number of chunks buffered between download and unpacking. A larger buffer would use more memory without
 /// saving time.
@@ -27,6 +28,8 @@ pub(crate) struct BlobReader {
     chunk: Bytes,
     hasher: Hasher,
     bytes_left: u64,
+    /// Its draft gets a copy of the bytes. A failed write ends the duty, and not the pull.
+    pub duty: Option<Duty>,
 }
 
 /// The downloading end of a [`pipe`].
@@ -51,6 +54,7 @@ pub(crate) fn pipe(digest: &Digest, size: u64) -> (Download, BlobReader) {
         chunk: Bytes::new(),
         hasher: Hasher::with_algorithm_of(digest),
         bytes_left: size,
+        duty: None,
     };
     (download, reader)
 }
@@ -73,6 +77,12 @@ impl BufRead for BlobReader {
             };
             self.chunk = self.receiver.blocking_recv().ok_or_else(aborted_error)?;
             self.hasher.update(&self.chunk);
+            if let Some(duty) = &mut self.duty
+                && let Err(error) = duty.draft.write_all(&self.chunk)
+            {
+                log_cache_error(&error);
+                self.duty = None;
+            }
             self.bytes_left -= self.chunk.len() as u64;
         }
         Ok(&self.chunk)

@@ -31,7 +31,7 @@ use kagero_image_format::credentials::{Credentials, Login, logins};
 
 /// The maximum size of a document: a manifest, an index or an image's configuration. Registries have the same limit for
 /// manifests.
-const DOCUMENT_BYTES_MAX: usize = 4 << 20;
+pub(crate) const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of bytes read from an error response.
 const ERROR_BODY_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of characters of a registry's error message that are shown.
@@ -103,6 +103,19 @@ impl Registry {
     /// The URL of the registry or mirror.
     pub fn url(&self) -> String {
         self.source.to_string()
+    }
+
+    /// Whether a host has asked this client to log in, and has got one of its logins.
+    pub async fn has_sent_login(&self) -> bool {
+        let auth_states = self.auth_states.lock().await;
+        auth_states.values().any(|state| state.has_sent_login)
+    }
+
+    /// Whether one HEAD request for this path in the repository succeeds.
+    pub async fn may_read(&self, path: &str) -> bool {
+        let request = self.send(Method::HEAD, path, Some(MANIFEST_MEDIA_TYPES), 0);
+        let answer = tokio::time::timeout(self.timeouts.response, request).await;
+        matches!(answer, Ok(Ok(_)))
     }
 
     /// Fetches the raw bytes of a manifest or index, by tag or digest.
