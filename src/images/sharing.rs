@@ -171,7 +171,7 @@ impl<'a> Sharing<'a> {
             Ok(Ok(None)) => {}
             Ok(Err(error)) => log_cache_error(&error),
             Err(_) => {
-                tracing::info!(%blob, "other nodes are slow to deliver a part of an image; asking its registry")
+                tracing::info!(%blob, "other nodes are slow to deliver a part of an image; asking its registry");
             }
         }
         self.has_given_up.store(true, Ordering::Relaxed);

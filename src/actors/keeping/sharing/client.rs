@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Recipient;
+use futures::FutureExt;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::replica::StoreHandle;
 use kagero_env::network::Network;
@@ -25,9 +26,6 @@ use super::{SharingError, forward_chunks, next_frame, read_blob};
 
 /// How often a holder looks whether the cluster has a new leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// A pull asks for its turn this often, with these pauses, which outlasts an election.
-const ATTEMPTS_MAX: usize = 5;
-const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
 /// The chunks that wait for the disk.
 const BUFFERED_CHUNKS_MAX: usize = 2;
 
@@ -137,32 +135,31 @@ impl BlobClient {
         }
     }
 
+    /// Goes on through elections, for as long as the pull waits.
     async fn await_grant(
         &self,
         request: TurnRequest,
     ) -> Result<(BlobConnection, Grant), SharingError> {
-        let attempt = async || {
-            let leader = self.leader().await.ok_or(SharingError::NoLeader)?;
-            match self
-                .ask(&leader, BlobRequest::Turn(request.clone()))
-                .await?
-            {
-                (connection, ToAsker::Grant(grant)) => Ok((connection, grant)),
-                _ => Err(SharingError::WrongFrame),
+        let mut leader = self.leader().await;
+        loop {
+            let request = BlobRequest::Turn(request.clone());
+            if let Some(leader) = &leader {
+                match self.ask(leader, request).await {
+                    Ok((connection, ToAsker::Grant(grant))) => return Ok((connection, grant)),
+                    Ok(_) => return Err(SharingError::WrongFrame),
+                    Err(error) if error.may_pass() => {
+                        tracing::debug!(%error, "cannot ask the leader which node has an image; trying again");
+                    }
+                    Err(error) => return Err(error),
+                }
             }
-        };
-        for _ in 1..ATTEMPTS_MAX {
-            match attempt().await {
-                Err(
-                    SharingError::NoLeader | SharingError::Unreachable(_) | SharingError::Closed,
-                ) => sleep(ATTEMPT_PAUSE).await,
-                result => return result,
-            }
+            // The pause comes after the look, so that the holders reach a new leader first.
+            leader = self.leader().await;
+            sleep(2 * LEADER_CHECK_INTERVAL).await;
         }
-        attempt().await
     }
 
-    /// Announces the cached blobs to each new leader, and then from time to time. Sleeps while there are none.
+    /// Announces the cached blobs to each new leader, after each new blob, and from time to time. Sleeps while there are none.
     async fn keep_announcing(self: Rc<Self>) {
         let mut last: Option<(CurrentLeader, Instant)> = None;
         loop {
@@ -177,12 +174,17 @@ impl BlobClient {
                     continue;
                 }
                 let request = BlobRequest::Announce(self.own.clone(), blobs);
-                if let Err(error) = self.ask(&leader, request).await {
+                let error = self.ask(&leader, request).await.err();
+                if let Some(error) = &error {
                     tracing::debug!(%error, "cannot tell the leader which images this node shares");
                 }
-                last = Some((leader, Instant::now()));
+                let is_settled = error.is_none_or(|error| !error.may_pass());
+                last = is_settled.then(|| (leader, Instant::now()));
             }
             timers::sleep(LEADER_CHECK_INTERVAL).await;
+            if self.has_kept.notified().now_or_never().is_some() {
+                last = None;
+            }
         }
     }
 

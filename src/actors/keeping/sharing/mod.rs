@@ -26,8 +26,6 @@ pub use server::BlobServer;
 enum SharingError {
     #[error(transparent)]
     Unreachable(#[from] DialError),
-    #[error("this node has no leader")]
-    NoLeader,
     #[error("the connection has ended")]
     Closed,
     #[error("the other node runs an earlier release")]
@@ -36,6 +34,13 @@ enum SharingError {
     WrongFrame,
     #[error("{0}")]
     Refused(String),
+}
+
+impl SharingError {
+    /// Whether the same request may work later.
+    fn may_pass(&self) -> bool {
+        matches!(self, Self::Unreachable(_) | Self::Closed)
+    }
 }
 
 async fn next_frame(inbox: &mut Inbox<ToAsker>) -> Result<ToAsker, SharingError> {
