@@ -26,6 +26,8 @@ use super::{SharingError, forward_chunks, next_frame, read_blob};
 
 /// How often a holder looks whether the cluster has a new leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a pull asks for one turn, which takes a minute if there is no leader.
+const ATTEMPTS_MAX: usize = 15;
 /// The chunks that wait for the disk.
 const BUFFERED_CHUNKS_MAX: usize = 2;
 
@@ -135,13 +137,13 @@ impl BlobClient {
         }
     }
 
-    /// Goes on through elections, for as long as the pull waits.
+    /// Goes on through elections.
     async fn await_grant(
         &self,
         request: TurnRequest,
     ) -> Result<(BlobConnection, Grant), SharingError> {
         let mut leader = self.leader().await;
-        loop {
+        for _ in 0..ATTEMPTS_MAX {
             let request = BlobRequest::Turn(request.clone());
             if let Some(leader) = &leader {
                 match self.ask(leader, request).await {
@@ -157,6 +159,7 @@ impl BlobClient {
             leader = self.leader().await;
             sleep(2 * LEADER_CHECK_INTERVAL).await;
         }
+        Err(SharingError::NoLeader)
     }
 
     /// Announces the cached blobs to each new leader, after each new blob, and from time to time. Sleeps while there are none.

@@ -26,6 +26,8 @@ pub use server::BlobServer;
 enum SharingError {
     #[error(transparent)]
     Unreachable(#[from] DialError),
+    #[error("no leader answers")]
+    NoLeader,
     #[error("the connection has ended")]
     Closed,
     #[error("the other node runs an earlier release")]
