@@ -14,7 +14,7 @@ use kagero_records::claim_backups::{Backup, is_users_request};
 use kagero_records::claim_requests::holds_next;
 use tokio::time::{Instant, sleep};
 
-use super::freezing::FREEZE_TIME_MAX;
+use super::freezing::{Activity, FREEZE_TIME_MAX};
 use super::targets::Target;
 use super::timing::Cause;
 use super::{Uploader, failed_here, refused};
@@ -32,7 +32,7 @@ pub(super) struct Attempt {
     /// The first is the one that was due.
     pub(super) group: Vec<Target>,
     pub(super) cause: Cause,
-    /// At a stop or a drain: the UIDs of those claims of the group to which nothing wrote when the attempt began.
+    /// At a stop or a drain: the UIDs of those claims of the group whose pods had ended when the attempt began.
     pub(super) at_rest: BTreeSet<String>,
     /// The backups of the first claims of the group.
     pub(super) saved: Vec<Backup>,
@@ -64,7 +64,7 @@ impl Uploader {
         let _occupied = self.occupy(&group).await;
         for target in &group {
             if (attempt.cause == Cause::Stop || target.is_drained)
-                && !self.is_written_to(target).await?
+                && self.activity(target).await? == Activity::Ended
             {
                 attempt.at_rest.insert(target.uid().to_owned());
             }
@@ -116,7 +116,7 @@ impl Uploader {
             }
             if waited == STAMP_SECONDS_MAX
                 || !holds_next(&target.claim)
-                || self.is_written_to(target).await?
+                || self.activity(target).await? == Activity::Running
             {
                 break;
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use kagero_agent::{ContainerRecord, ContainerState, PodRef};
 use kagero_env::repositories::{Capture, Failure};
+use kagero_resource::cache::sleep::{self, SLEEP_AFTER};
 use kagero_resource::cache::storage::claims_of;
 use kagero_store::View;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,6 +24,27 @@ const FREEZE_ATTEMPTS_MAX: usize = 3;
 /// A container, and the claims to which it may write. Those of a pod that is very new, or was deleted by force, are unknown.
 type Writer = (ContainerRecord, Option<BTreeSet<String>>);
 
+/// What the pods do that may write to a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Activity {
+    Running,
+    /// None runs, but a visitor can wake one at any time. So no backup is the last.
+    Asleep,
+    Ended,
+}
+
+fn written_claims(pod: &Pod) -> BTreeSet<String> {
+    let written = claims_of(pod).filter(|one| !one.read_only);
+    written.map(|one| one.claim).collect()
+}
+
+fn writers_among(containers: Vec<Writer>, group: &[Target]) -> Vec<ContainerRecord> {
+    let writers = containers
+        .into_iter()
+        .filter(|(_, claims)| claims.as_ref().is_none_or(|claims| has_any(claims, group)));
+    writers.map(|(container, _)| container).collect()
+}
+
 fn has_any(claims: &BTreeSet<String>, group: &[Target]) -> bool {
     group
         .iter()
@@ -32,6 +54,15 @@ fn has_any(claims: &BTreeSet<String>, group: &[Target]) -> bool {
 impl Uploader {
     async fn containers_beside(&self, target: &Target) -> Result<Vec<Writer>, Failure> {
         let containers = self.runtime.list().await.map_err(failed_here)?.containers;
+        self.with_claims(containers, target).await
+    }
+
+    /// Those of the containers that are in the target's namespace.
+    async fn with_claims(
+        &self,
+        containers: Vec<ContainerRecord>,
+        target: &Target,
+    ) -> Result<Vec<Writer>, Failure> {
         let view = self
             .newest
             .view
@@ -42,11 +73,8 @@ impl Uploader {
         for container in containers {
             if container.pod.namespace == target.holding.claim.namespace {
                 tokio::task::yield_now().await;
-                let claims = decode_pod(&view, &container.pod, |_| true).map(|pod| {
-                    let written = claims_of(&pod).filter(|one| !one.read_only);
-                    written.map(|one| one.claim).collect()
-                });
-                found.push((container, claims));
+                let pod = decode_pod(&view, &container.pod, |_| true);
+                found.push((container, pod.as_ref().map(written_claims)));
             }
         }
         Ok(found)
@@ -54,16 +82,29 @@ impl Uploader {
 
     /// The containers that may write to the volumes, or may have done so.
     async fn writers(&self, group: &[Target]) -> Result<Vec<ContainerRecord>, Failure> {
-        let containers = self.containers_beside(&group[0]).await?.into_iter();
-        let writers = containers
-            .filter(|(_, claims)| claims.as_ref().is_none_or(|claims| has_any(claims, group)));
-        Ok(writers.map(|(container, _)| container).collect())
+        let containers = self.containers_beside(&group[0]).await?;
+        Ok(writers_among(containers, group))
     }
 
-    /// Whether a running container may write to the volume.
-    pub(super) async fn is_written_to(&self, target: &Target) -> Result<bool, Failure> {
-        let writers = self.writers(std::slice::from_ref(target)).await?;
-        Ok(writers.iter().any(is_running))
+    pub(super) async fn activity(&self, target: &Target) -> Result<Activity, Failure> {
+        let group = std::slice::from_ref(target);
+        let inventory = self.runtime.list().await.map_err(failed_here)?;
+        let containers = self.with_claims(inventory.containers, target).await?;
+        if writers_among(containers, group).iter().any(is_running) {
+            return Ok(Activity::Running);
+        }
+        let view = self.newest.view.borrow();
+        let mut sleepers = inventory
+            .sandboxes
+            .iter()
+            .filter(|it| it.running && it.pod.namespace == target.holding.claim.namespace)
+            .filter_map(|it| pod_that_may_sleep(view.as_ref()?, &it.pod));
+        let is_asleep = sleepers.any(|pod| has_any(&written_claims(&pod), group));
+        Ok(if is_asleep {
+            Activity::Asleep
+        } else {
+            Activity::Ended
+        })
     }
 
     /// Adds the claims with backups that share a pod with one of the group.
@@ -159,6 +200,11 @@ fn decode_pod(view: &View, id: &PodRef, is_wanted: fn(&[u8]) -> bool) -> Option<
     let record = view.get(&format!("pods/{}/{}", id.namespace, id.name));
     let pod: Pod = serde_json::from_slice(&record.filter(|it| is_wanted(&it.value))?.value).ok()?;
     (pod.metadata.uid.as_ref() == Some(&id.uid)).then_some(pod)
+}
+
+fn pod_that_may_sleep(view: &View, id: &PodRef) -> Option<Pod> {
+    let may_sleep = |json: &[u8]| memchr::memmem::find(json, SLEEP_AFTER.as_bytes()).is_some();
+    decode_pod(view, id, may_sleep).filter(|pod| sleep::idle_time(pod).is_some())
 }
 
 fn is_ending(view: &View, id: &PodRef) -> bool {

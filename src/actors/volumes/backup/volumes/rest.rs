@@ -1,15 +1,17 @@
-//! A folder gets a backup once no pod writes to it any more. On a drained node that one is its last.
+//! A folder gets a backup once no pod writes to it any more, because they have ended or fallen asleep. On a drained node
+//! that one is its last, unless a pod may wake.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::Uploader;
+use super::freezing::Activity;
 use super::targets::Target;
 
 /// A pod that is only replaced has a successor by then.
 const SUCCESSOR_TIME: Duration = Duration::from_secs(5);
-/// The least time between two such backups elsewhere, so that frequent Jobs do not each cause one.
+/// The least time between two such backups elsewhere, so that frequent Jobs or naps do not each cause one.
 const PAUSE: Duration = Duration::from_secs(600);
 /// The pause on a drained node, if the last backup has failed or the leader no longer takes it for the last.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -20,7 +22,7 @@ pub(super) enum Rest {
     /// They may write.
     #[default]
     Unknown,
-    /// One has left at this time.
+    /// One has stopped at this time.
     Since(Instant),
     /// None wrote at this time, when the drained node began a backup.
     Tried(Instant),
@@ -35,32 +37,31 @@ impl Uploader {
         if self.starts.take_end(folder) {
             self.progress(target, |it| it.rest = Rest::Since(Instant::now()));
         }
-        let is_due = match (self.progress(target, |it| it.rest), target.is_drained) {
-            (Rest::Unknown | Rest::Since(_), true) => true,
+        let (rest, rested) = self.progress(target, |it| (it.rest, it.rested));
+        let has_waited = matches!(rest, Rest::Since(time) if time.elapsed() >= SUCCESSOR_TIME)
+            && rested.is_none_or(|it| it.elapsed() >= PAUSE);
+        let lacks_last = match (rest, target.is_drained) {
+            (Rest::Unknown | Rest::Since(_), is_drained) => is_drained,
             (Rest::Tried(time), true) => !target.is_closed() && time.elapsed() >= RETRY_DELAY,
-            (Rest::Since(time), false) => {
-                let rested = self.progress(target, |it| it.rested);
-                time.elapsed() >= SUCCESSOR_TIME && rested.is_none_or(|it| it.elapsed() >= PAUSE)
-            }
-            (Rest::Unknown | Rest::Tried(_), false) => {
+            (Rest::Tried(_), false) => {
                 self.progress(target, |it| it.rest = Rest::Unknown);
                 false
             }
         };
-        if !is_due {
+        if !has_waited && !lacks_last {
             return false;
         }
         // If the runtime does not answer, the backup says so.
-        let is_at_rest = !self.is_written_to(target).await.unwrap_or(false);
-        let rest = if is_at_rest && target.is_drained {
-            Rest::Tried(Instant::now())
-        } else {
-            Rest::Unknown
+        let (is_due, rest) = match self.activity(target).await.unwrap_or(Activity::Ended) {
+            Activity::Running => (false, Rest::Unknown),
+            Activity::Ended if target.is_drained => (true, Rest::Tried(Instant::now())),
+            Activity::Asleep if !has_waited => return false,
+            Activity::Asleep | Activity::Ended => (true, Rest::Unknown),
         };
         self.progress(target, |it| {
             it.rest = rest;
-            it.rested = is_at_rest.then(Instant::now).or(it.rested);
+            it.rested = is_due.then(Instant::now).or(it.rested);
         });
-        is_at_rest
+        is_due
     }
 }

@@ -1,5 +1,5 @@
 //! Marks a folder for each new pod, so that a rollback of its disk to before that pod is noticed. Also notes when a
-//! pod leaves.
+//! pod stops.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -17,7 +17,7 @@ use crate::backup::writer::FolderWriter;
 pub(super) struct Uses {
     /// By the pods' UIDs: their folders, and whether each lacks a mark for that pod.
     pods: BTreeMap<String, BTreeMap<String, bool>>,
-    /// The folders with backups, and whether a pod has left each.
+    /// The folders with backups, and whether a pod of each has stopped.
     ends: BTreeMap<String, bool>,
 }
 
@@ -40,18 +40,29 @@ impl Starts {
         });
     }
 
-    /// Notes that a pod is gone.
-    pub fn remove(&self, pod_uid: &str) {
+    /// Notes that a pod has stopped, for good or for a sleep. `rest.rs` decides whether its folders get a backup.
+    pub fn note_stop(&self, pod_uid: &str) {
         self.0.send_if_modified(|Uses { pods, ends }| {
-            let mut folders = pods.remove(pod_uid).unwrap_or_default();
-            folders.retain(|folder, _| ends.contains_key(folder));
-            let is_watched = !folders.is_empty();
-            ends.extend(folders.into_keys().map(|folder| (folder, true)));
+            let mut is_watched = false;
+            for folder in pods.get(pod_uid).into_iter().flat_map(BTreeMap::keys) {
+                if let Some(has_end) = ends.get_mut(folder) {
+                    (*has_end, is_watched) = (true, true);
+                }
+            }
             is_watched
         });
     }
 
-    /// Changes with each new pod, and when one leaves a watched folder.
+    /// Notes that a pod is gone.
+    pub fn remove(&self, pod_uid: &str) {
+        self.note_stop(pod_uid);
+        self.0.send_if_modified(|Uses { pods, .. }| {
+            pods.remove(pod_uid);
+            false
+        });
+    }
+
+    /// Changes with each new pod, and when one of a watched folder stops.
     pub(super) fn subscribe(&self) -> watch::Receiver<Uses> {
         self.0.subscribe()
     }
@@ -65,7 +76,7 @@ impl Starts {
         });
     }
 
-    /// Whether a pod has left the folder since the last call.
+    /// Whether a pod of the folder has stopped since the last call.
     pub(super) fn take_end(&self, folder: &str) -> bool {
         let mut has_end = false;
         self.0.send_if_modified(|Uses { ends, .. }| {

@@ -9,6 +9,7 @@ use kagero_records::claim_backups::{Backup, ClaimBackups};
 use tokio::time::Instant;
 
 use super::Uploader;
+use super::freezing::Activity;
 use super::rest::Rest;
 use super::targets::{Departure, Target};
 use crate::backup::open_request;
@@ -24,7 +25,7 @@ pub(super) enum Cause {
     Due,
     /// The claim has an open request.
     Request,
-    /// The pods have stopped, and the machine has no notice.
+    /// The pods have stopped or fallen asleep, and the machine has no notice.
     Rest,
     /// The machine has a notice, and the pods still run. This backup leaves less for the last one.
     Notice,
@@ -188,7 +189,7 @@ impl Uploader {
         };
         let closing = self.progress(target, |it| it.closing);
         // If the runtime does not answer, the backup says so, once.
-        if !self.is_written_to(target).await.unwrap_or(false) {
+        if self.activity(target).await.unwrap_or(Activity::Ended) == Activity::Ended {
             return Ok((closing != Closing::Closed).then_some(Cause::Stop));
         }
         self.progress(target, |it| it.closing = Closing::AwaitsPods);
