@@ -3,10 +3,12 @@
 //! Names and values are the same as the kubelet's (`pkg/kubelet/envvars`), including the Docker link variables. A pod
 //! sees the Services that exist when its container starts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use kagero_resource::ObjectKey;
+use serde::{Deserialize, Serialize};
 
 /// The namespace and name of the Service for the Kubernetes API. Every pod gets the variables of this Service.
 const API_SERVICE: (&str, &str) = ("default", "kubernetes");
@@ -16,7 +18,7 @@ const API_SERVICE: (&str, &str) = ("default", "kubernetes");
 pub struct ServiceLinks(OrdMap<ObjectKey, Arc<ServiceLink>>);
 
 /// The data of a Service that appears in a pod's variables.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceLink {
     /// The Service's `clusterIP`.
     pub address: String,
@@ -25,7 +27,7 @@ pub struct ServiceLink {
 }
 
 /// A port of a Service.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkedPort {
     /// The port's name; "" if it has none.
     pub name: String,
@@ -46,6 +48,16 @@ impl ServiceLinks {
             None => self.0.remove(key),
         };
         true
+    }
+
+    /// The Services that pods of these namespaces may see.
+    pub(super) fn seen_from(&self, namespaces: &BTreeSet<&str>) -> Vec<(ObjectKey, ServiceLink)> {
+        let seen = self.0.iter().filter(|(key, _)| {
+            let (namespace, name) = (key.namespace.as_str(), key.name.as_str());
+            namespaces.contains(namespace) || (namespace, name) == API_SERVICE
+        });
+        seen.map(|(key, link)| (key.clone(), ServiceLink::clone(link)))
+            .collect()
     }
 
     /// The variables for a pod of this namespace. If `links_enabled` (`enableServiceLinks`) is false, the pod gets only

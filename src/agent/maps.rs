@@ -42,7 +42,7 @@ pub struct Pair<'a> {
 
 impl Data {
     /// Packs the pairs. Each tuple has a key, its value, and whether an environment variable may use the value.
-    fn new(mut pairs: Vec<(String, Vec<u8>, bool)>) -> Self {
+    pub(super) fn new(mut pairs: Vec<(String, Vec<u8>, bool)>) -> Self {
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
         let (mut keys, mut values, mut entries) = (String::new(), Vec::new(), Vec::new());
         let to_offset =
@@ -220,6 +220,10 @@ impl Maps {
             }
         }
         changed
+    }
+
+    pub(super) fn get(&self, target: &ReadTarget) -> Option<&Data> {
+        self.0.get(target).map(Arc::as_ref)
     }
 
     /// Looks up the given ConfigMaps, Secrets and volumes of claims. Missing ones are left out.

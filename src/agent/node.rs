@@ -203,6 +203,7 @@ impl Agent {
     /// Sets the Services that appear in the environment variables of containers. Only later starts are affected.
     pub fn set_services(&mut self, services: ServiceLinks) {
         self.node.services = services;
+        self.sleepers.is_unsaved |= self.has_sleepers();
     }
 
     /// Whether a message from this leader would be accepted. `full` says whether the message is a full set.
@@ -287,6 +288,7 @@ impl Agent {
             Input::Desired(desired) => {
                 let is_full = desired.full;
                 let uids = self.on_desired(desired, now, wall_time);
+                self.sleepers.is_unsaved |= !self.sleepers.uids.is_disjoint(&uids);
                 self.share_driver_volumes();
                 (!is_full).then_some(uids)
             }
@@ -330,7 +332,10 @@ impl Agent {
                 self.on_measured(&measurement, now);
                 None
             }
-            Input::Tick => None,
+            Input::Tick => {
+                self.adopt_saved_sleepers(now, wall_time);
+                None
+            }
         };
         self.advance_or_defer(affected_uids, is_tick, (now, wall_time), &mut actions);
         // An order can settle at once, as when a pod has no container to stop.

@@ -28,6 +28,9 @@ use super::pod::{
 use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
 
+/// A condition that only the pod's node writes.
+pub(super) const INITIALIZED: &str = "Initialized";
+
 /// Builds the status to report to the leader.
 pub(super) fn status(
     pod_state: &PodState,
@@ -223,7 +226,7 @@ impl<'a> StatusBuilder<'a> {
         };
         let standard_conditions = [
             ("PodScheduled", scheduled),
-            ("Initialized", initialized),
+            (INITIALIZED, initialized),
             (CONDITION, containers_ready),
             ("Ready", pod_ready),
         ];
@@ -232,6 +235,9 @@ impl<'a> StatusBuilder<'a> {
             value.condition(name, old, completed_reason.is_some(), wall_time)
         });
         let mut conditions: Vec<_> = conditions.collect();
+        if let Some(reason) = self.pod_state.listener_reason().filter(|_| !has_ended) {
+            conditions[1].reason = Some(reason.to_owned());
+        }
         self.list_ended_containers(&mut conditions[2]);
         if let Some(fence) = self.pod_state.fence.as_ref().filter(|_| !has_ended) {
             fence.answer(&mut conditions[0]);

@@ -4,7 +4,8 @@
 //! should be a tmpfs, so that nothing is written to a disk.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 /// Stores one byte string across restarts of the process.
@@ -15,7 +16,7 @@ pub trait Checkpoint {
     fn get(&self) -> Option<Vec<u8>>;
 }
 
-/// Stores the bytes in a file.
+/// Stores the bytes in a file that only the node's user can read.
 #[derive(Clone, Debug)]
 pub struct FileCheckpoint {
     path: PathBuf,
@@ -35,7 +36,9 @@ impl Checkpoint for FileCheckpoint {
             fs::create_dir_all(folder)?;
         }
         let temporary_path = self.path.with_extension("tmp");
-        fs::write(&temporary_path, bytes)?;
+        let mut options = fs::OpenOptions::new();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        options.open(&temporary_path)?.write_all(bytes)?;
         fs::rename(temporary_path, &self.path)
     }
 

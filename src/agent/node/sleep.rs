@@ -1,5 +1,6 @@
 //! Decides when groups of pods sleep and wake (`src/docs/sleep.md`). `sleep/turns.rs` shares out the machine's memory.
 
+mod saved;
 mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use kagero_resource::cache::sleep::WAKE_TIME_MAX;
 use super::Agent;
 use crate::gate::{GateOrder, GateReport, GateState};
 use crate::machine_resources::Supply;
+use crate::operation::Operation;
 use crate::pod::{Order, PodState, Slot};
 use crate::types::{PodUsage, Uid};
 
@@ -45,6 +47,10 @@ pub(super) struct Sleepers {
     memory: Option<Supply>,
     /// A group has fallen asleep since `memory` was read. The report of its gate brings a tick.
     is_memory_stale: bool,
+    /// What the node's earlier process has saved, and from when it counts.
+    inherited: Option<(saved::Saved<'static>, Duration)>,
+    /// What is saved for the next process is out of date.
+    pub(super) is_unsaved: bool,
 }
 
 type Pods = BTreeMap<Uid, PodState>;
@@ -186,8 +192,11 @@ impl Agent {
     pub(super) fn plan_sleep(&mut self, now: Duration) -> BTreeSet<Uid> {
         let (sleepers, all, mut affected) = (&mut self.sleepers, &mut self.pods, BTreeSet::new());
         sleepers.uids.retain(|uid| {
-            all.get(uid)
-                .is_some_and(|it| it.sleep.is_some() && it.is_active())
+            let stays = all
+                .get(uid)
+                .is_some_and(|it| it.sleep.is_some() && it.is_active());
+            sleepers.is_unsaved |= !stays;
+            stays
         });
         let mut members: BTreeMap<Arc<str>, Vec<Uid>> = BTreeMap::new();
         for uid in &sleepers.uids {
@@ -279,6 +288,13 @@ impl Agent {
             own.clients.retain(|it| self.sleepers.uids.contains(it));
         }
         pod.on_gate_report(report)
+    }
+
+    /// Whether the operation stops a container of this pod for a sleep.
+    #[doc(hidden)]
+    pub fn puts_to_sleep(&self, uid: &str, operation: &Operation) -> bool {
+        matches!(operation, Operation::StopContainer { .. })
+            && self.pods.get(uid).is_some_and(PodState::is_dormant)
     }
 
     /// Wakes a pod for a stream, and keeps it awake until [`Self::end_stream`]. False if the pod never sleeps.

@@ -446,14 +446,15 @@ impl PodState {
             return;
         };
         self.is_state_known = true;
-        let Some(status) = &assignment.pod.status else {
-            return Self::restore_sleep(self.sleep.as_deref_mut(), &mut self.slots, &[]);
+        let (own, pod) = (self.sleep.as_deref_mut(), &assignment.pod);
+        let Some(status) = &pod.status else {
+            return Self::restore_sleep(own, &mut self.slots, pod, &[]);
         };
         let statuses = |list: &Option<Vec<ContainerStatus>>| list.clone().unwrap_or_default();
         let mut stored_statuses = statuses(&status.init_container_statuses);
         stored_statuses.extend(statuses(&status.container_statuses));
         stored_statuses.extend(statuses(&status.ephemeral_container_statuses));
-        Self::restore_sleep(self.sleep.as_deref_mut(), &mut self.slots, &stored_statuses);
+        Self::restore_sleep(own, &mut self.slots, pod, &stored_statuses);
         let containers = render::init_containers(assignment);
         let containers = containers.chain(render::main_containers(assignment));
         for container in containers.chain(&assignment.ephemeral) {

@@ -7,12 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::ContainerStatus;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use kagero_resource::cache::pods::condition;
+use kagero_resource::cache::reads::ReadTarget;
 use kagero_resource::cache::sleep::{self, SLEEPS_ALONG, WAKE_TIME_MAX};
 use kagero_resource::cache::storage::annotation;
 
 use super::super::gate::{GateReport, GateState};
 use super::super::render;
+use super::super::status::INITIALIZED;
 use super::super::types::{Assignment, PodUsage, Uid, Usage};
 use super::slot::Waiting;
 use super::watch::probed_containers;
@@ -40,6 +43,35 @@ pub(crate) enum Order {
     Stop,
 }
 
+/// What is owed by a pod that had a fixed port when it was last put to sleep, and has had none since.
+///
+/// Only its past tells such a pod from a worker that never listens. So its status keeps this for the node's next process, as
+/// the reason of the condition [`INITIALIZED`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Listener {
+    /// Nobody has used the pod, so its port may have been of no importance.
+    Expected,
+    Awaited,
+    /// Its time to wake is over.
+    Overdue,
+}
+
+impl Listener {
+    fn reason(self) -> &'static str {
+        match self {
+            Self::Expected => "ListenerExpected",
+            Self::Awaited => "ListenerAwaited",
+            Self::Overdue => "ListenerOverdue",
+        }
+    }
+
+    fn stored_in(pod: &Pod) -> Option<Self> {
+        let reason = condition(pod, INITIALIZED)?.reason.as_deref()?;
+        let all = [Self::Expected, Self::Awaited, Self::Overdue];
+        all.into_iter().find(|it| it.reason() == reason)
+    }
+}
+
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct PodSleep {
@@ -61,10 +93,7 @@ pub(crate) struct PodSleep {
     has_broken_gate: bool,
     /// It has run for [`SILENCE_TIME`] without listening.
     is_silent: bool,
-    /// It had a fixed port when it was last put to sleep, and has had none since.
-    must_listen: bool,
-    /// It must listen, and its time to wake is over.
-    has_failed_to_listen: bool,
+    listener: Option<Listener>,
     /// A visit that its group has not counted yet.
     pub(crate) is_visited: bool,
     had_visitor: bool,
@@ -78,6 +107,14 @@ pub(crate) struct PodSleep {
     memory: Option<(u64, Duration)>,
     /// What it uses since it was last told to start.
     used_bytes: u64,
+}
+
+impl PodSleep {
+    /// A pod that has left sleep, or whose ports nobody sees, owes nothing.
+    fn owed_listener(&self) -> Option<Listener> {
+        self.listener
+            .filter(|_| self.idle_time.is_some() && !self.has_broken_gate)
+    }
 }
 
 impl Slot {
@@ -136,12 +173,14 @@ impl PodState {
     pub(super) fn restore_sleep(
         own: Option<&mut PodSleep>,
         slots: &mut BTreeMap<String, Box<Slot>>,
+        pod: &Pod,
         stored: &[ContainerStatus],
     ) {
         let Some(own) = own.filter(|it| !it.is_restored) else {
             return;
         };
         (own.is_restored, own.is_dormant) = (true, stored.iter().any(sleep::is_asleep));
+        own.listener = Listener::stored_in(pod);
         for status in stored {
             if let Some(slot) = slots.get_mut(&status.name) {
                 slot.restore_sleep(status);
@@ -243,16 +282,14 @@ impl PodState {
             return false;
         };
         own.up_since = is_up.then(|| own.up_since.unwrap_or(now));
-        let is_awaited = own.must_listen
-            && (own.had_visitor || !own.clients.is_empty())
-            && own.idle_time.is_some()
-            && !own.has_broken_gate;
+        let is_awaited = own.owed_listener() >= Some(Listener::Awaited);
         let has_had_time = own.up_since.is_some_and(|it| now >= it + SILENCE_TIME);
         own.is_silent = !own.listens && !is_awaited && (own.is_silent || has_had_time);
         let is_late = own.order == Order::Run && now >= own.started_at + WAKE_TIME_MAX;
         let has_failed = is_awaited && is_late && is_up && own.gate_state == Some(GateState::Open);
-        let is_news = std::mem::replace(&mut own.has_failed_to_listen, has_failed) != has_failed;
-        if is_news && has_failed {
+        let is_news =
+            has_failed && own.listener.replace(Listener::Overdue) != Some(Listener::Overdue);
+        if is_news {
             let message = "The pod has not woken: its program does not listen as it did before its sleep. Read its log";
             self.pending_events
                 .push((true, "Failed", message.to_owned()));
@@ -265,7 +302,28 @@ impl PodState {
     pub(crate) fn has_failed_to_listen(&self) -> bool {
         self.sleep
             .as_ref()
-            .is_some_and(|it| it.has_failed_to_listen)
+            .is_some_and(|it| it.owed_listener() == Some(Listener::Overdue))
+    }
+
+    /// The reason for the condition [`INITIALIZED`].
+    pub(crate) fn listener_reason(&self) -> Option<&'static str> {
+        self.sleep.as_ref()?.owed_listener().map(Listener::reason)
+    }
+
+    /// Its definition and the objects that it reads, if it may sleep. Only a leader can order a storage driver's volumes.
+    pub(crate) fn definition_to_save(&self) -> Option<(&Pod, &BTreeSet<ReadTarget>)> {
+        self.living_sleep()?.idle_time?;
+        let assignment = self.desired.as_ref()?;
+        self.driver_volumes
+            .is_none()
+            .then_some((&assignment.pod, &self.reads))
+    }
+
+    /// Whether it would still run without a leader, if it were not asleep.
+    pub(crate) fn runs_without_leader(&self) -> bool {
+        self.sandbox.as_ref().is_some_and(|it| it.running)
+            && !self.needs_lease()
+            && self.fence.is_none()
     }
 
     /// Whether it has finished its start, so that it may be stopped.
@@ -378,9 +436,14 @@ impl PodState {
         own.is_visited |= report.was_visited;
         own.had_visitor |= report.was_visited;
         match report.state {
-            GateState::Closing if !own.is_dormant => own.must_listen = report.has_fixed_port,
-            GateState::Open => own.must_listen &= !report.has_fixed_port,
+            GateState::Closing if own.order == Order::Close => {
+                own.listener = report.has_fixed_port.then_some(Listener::Expected);
+            }
+            GateState::Open if report.has_fixed_port => own.listener = None,
             _ => {}
+        }
+        if own.had_visitor || !own.clients.is_empty() {
+            own.listener = own.listener.map(|it| it.max(Listener::Awaited));
         }
         let before = (own.gate_state, own.listens);
         (own.gate_state, own.listens) = (Some(report.state), report.listens);

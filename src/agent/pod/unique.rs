@@ -32,7 +32,7 @@ const FIRST_LEASE: Duration = Duration::from_secs(5);
 const WAITING_FOR_LEASE: &str = "WaitingForLease";
 
 impl PodState {
-    fn needs_lease(&self) -> bool {
+    pub(super) fn needs_lease(&self) -> bool {
         self.pod.unique && !self.is_tied
     }
 

@@ -127,6 +127,108 @@ fn a_pod_that_does_not_listen_after_its_sleep_is_not_ready_until_it_does() {
 }
 
 #[test]
+fn a_new_process_knows_which_pod_must_listen() {
+    for fault in ["restart-agent", "lose-containers p; restart-agent"] {
+        let restart = format!("{fault}; send-inventory; assign-full-set p");
+        // While it sleeps, while it wakes, and after it has failed to.
+        for seconds in [0, 20, 110] {
+            let mut world = world_with(&["p"]);
+            pass(&mut world, 110, &[]);
+            pass_with(&mut world, seconds, &["p"], false);
+            play(&mut world, &restart);
+            pass_with(
+                &mut world,
+                1,
+                if seconds == 0 { &["p"] } else { &[] },
+                false,
+            );
+            if seconds < 100 {
+                pass_with(&mut world, 110, &[], false);
+            }
+            let is_ready = |world: &World| shown(world, "p")[1] == true;
+            assert!(!is_ready(&world), "{fault} after {seconds} s");
+            pass(&mut world, 2, &[]);
+            assert!(is_ready(&world), "{fault} after {seconds} s");
+        }
+    }
+}
+
+#[test]
+fn a_pod_that_has_never_listened_need_not_after_a_restart() {
+    let mut world = world_with(&["p"]);
+    pass_with(&mut world, 1, &["p"], false);
+    pass_with(&mut world, 170, &[], false);
+    assert!(running(&world).is_empty());
+    play(
+        &mut world,
+        "restart-agent; send-inventory; assign-full-set p",
+    );
+    pass_with(&mut world, 150, &["p"], false);
+    assert_eq!(shown(&world, "p"), json!([null, true, 0]));
+}
+
+/// Lets the pod fall asleep, and starts a new process that hears of no leader.
+fn restart_without_leader(world: &mut World, fault: &str) {
+    pass(world, 110, &[]);
+    assert!(running(world).is_empty());
+    play(world, "assign p");
+    let saved = world.agent.take_unsaved_sleepers().unwrap();
+    pass(world, 10, &[]);
+    assert_eq!(world.agent.take_unsaved_sleepers(), None);
+    play(world, &format!("{fault}; restart-agent"));
+    world.agent.inherit_sleepers(&saved, world.now).unwrap();
+    play(world, "send-inventory");
+    pass(world, 10, &[]);
+    assert!(running(world).is_empty());
+    assert_eq!(world.agent.take_unsaved_sleepers(), None);
+}
+
+#[test]
+fn a_new_process_wakes_a_pod_before_it_has_a_leader() {
+    let mut world = world_with(&["p"]);
+    play(&mut world, r#"define-config-map m {"k":"v"}"#);
+    world.pods.get_mut("p").unwrap()["spec"]["containers"][0]["envFrom"] =
+        json!([{"configMapRef": {"name": "m"}}]);
+    play(&mut world, "assign p");
+    restart_without_leader(&mut world, "wait 0");
+    let restarts = shown(&world, "p")[2].clone();
+    pass(&mut world, 1, &["p"]);
+    assert_eq!(running(&world), ["p"]);
+    play(&mut world, "assign-full-set p");
+    assert_eq!(shown(&world, "p"), json!([null, true, restarts]));
+    play(&mut world, "assign-full-set");
+    assert!(running(&world).is_empty());
+    assert_eq!(world.agent.take_unsaved_sleepers(), Some(Vec::new()));
+}
+
+#[test]
+fn only_a_leader_brings_back_a_pod_after_a_reboot_or_with_a_lease() {
+    for (before, fault) in [
+        ("wait 0", "kill-sandbox p; lose-containers p"),
+        ("make-unique p; assign p; grant-lease 999", "wait 0"),
+    ] {
+        let mut world = world_with(&["p"]);
+        play(&mut world, before);
+        restart_without_leader(&mut world, fault);
+        pass(&mut world, 10, &["p"]);
+        assert!(running(&world).is_empty(), "{before}");
+        assert_eq!(world.agent.counts().active, 0, "{before}");
+    }
+}
+
+#[test]
+fn a_node_without_pods_that_may_sleep_saves_none() {
+    let mut world = World::new();
+    play(
+        &mut world,
+        r#"send-inventory; define-pod p {"containers":[{"name":"c","image":"i"}]}; assign-full-set p"#,
+    );
+    world.agent.set_services(ServiceLinks::default());
+    assert_eq!(running(&world), ["p"]);
+    assert_eq!(world.agent.take_unsaved_sleepers(), None);
+}
+
+#[test]
 fn a_sleep_that_no_leader_has_heard_of_does_not_end_the_service() {
     let mut world = world_with(&["p"]);
     let stored = world.pods.clone();

@@ -12,6 +12,7 @@ use kagero_agent::{
 };
 use kagero_cluster::periodic::every;
 use kagero_cluster::tasks::spawn_task;
+use kagero_env::checkpoint::Checkpoint;
 use kagero_env::clock::Clock;
 use kagero_env::cloud::{Cloud, NoCloud};
 use kagero_env::entropy::Entropy;
@@ -182,6 +183,8 @@ pub struct NodeAgent {
     storage: Option<storage::Storage>,
     kubelet_folder: kubelet_folder::KubeletFolder,
     gates: sleep::Gates,
+    /// `None` on a node that leaves its next process no pods to wake, as in the simulation.
+    saved_sleepers: Option<Rc<dyn Checkpoint>>,
 }
 
 impl NodeAgent {
@@ -228,6 +231,7 @@ impl NodeAgent {
             storage: None,
             kubelet_folder: kubelet_folder::KubeletFolder::default(),
             gates: sleep::Gates::default(),
+            saved_sleepers: None,
         }
     }
 
@@ -403,6 +407,7 @@ impl NodeAgent {
         self.follow_sleep(ctx);
         self.perform(actions, ctx);
         self.follow_storage(ctx);
+        self.save_sleepers();
     }
 
     fn perform(&mut self, actions: Vec<Action>, ctx: &mut Context<Self>) {
@@ -477,6 +482,9 @@ impl NodeAgent {
         // The operation may have waited in the queue for minutes.
         let deadline = self.agent.begin_deadline(&uid, &operation);
         let clock = Rc::clone(&self.clock);
+        let folders_to_rest = outdated
+            .clone()
+            .filter(|_| self.agent.puts_to_sleep(&uid, &operation));
         let operation = self.after_links(operation);
         let work = async move {
             let operation = operation.await;
@@ -503,6 +511,9 @@ impl NodeAgent {
                 }
                 running_operation.await
             };
+            if let Some(folders) = folders_to_rest {
+                folders.starts().note_stop(&uid);
+            }
             if let Outcome::Failed { message, .. } = &outcome {
                 info!(%uid, operation = name, %message, "operation failed");
             }

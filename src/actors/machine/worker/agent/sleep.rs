@@ -1,4 +1,5 @@
-//! Keeps the gates of the pods that may sleep, and wakes such a pod for a stream (`src/docs/sleep.md`).
+//! Keeps the gates of the pods that may sleep, wakes such a pod for a stream, and saves them for the next process
+//! (`src/docs/sleep.md`).
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -11,11 +12,13 @@ use futures::FutureExt;
 use futures::future::RemoteHandle;
 use kagero_agent::{GateOrder, GateReport, Input, PodUsage, Resource, Uid};
 use kagero_cluster::tasks::spawn_task;
+use kagero_env::checkpoint::Checkpoint;
 use kagero_env::exec::Exec;
 use kagero_env::probe::{NetworkProber, Prober};
 use kagero_env::runtime::GateError;
 use kagero_resource::cache::sleep;
 use tokio::sync::{mpsc, oneshot, watch};
+use tracing::warn;
 
 use super::{NodeAgent, USAGE_TIMEOUT};
 
@@ -83,6 +86,30 @@ impl StreamGuard {
 }
 
 impl NodeAgent {
+    /// Takes over the pods that may sleep from the earlier process, and saves them for the next. `checkpoint` gets Secrets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_sleepers(mut self, checkpoint: Option<Rc<dyn Checkpoint>>) -> Self {
+        if let Some(saved) = checkpoint.as_ref().and_then(|it| it.get())
+            && let Err(error) = self.agent.inherit_sleepers(&saved, self.clock.since_boot())
+        {
+            // The error's text may quote a Secret.
+            warn!(kind = ?error.classify(), "cannot read the sleeping pods of the earlier process: they wake once this node has a leader");
+        }
+        self.saved_sleepers = checkpoint;
+        self
+    }
+
+    /// Call this after each step.
+    pub(super) fn save_sleepers(&mut self) {
+        if let Some(checkpoint) = &self.saved_sleepers
+            && let Some(bytes) = self.agent.take_unsaved_sleepers()
+            && let Err(error) = checkpoint.put(&bytes)
+        {
+            warn!(%error, "cannot save the pods that may sleep in --run-dir: after a restart of this process they may need a leader to wake");
+        }
+    }
+
     /// Call this before each step. The first pods that may sleep arrive with a leader's message.
     pub(super) fn note_free_memory(&mut self, input: &Input) {
         let is_wanted = match input {
