@@ -53,6 +53,9 @@ pub struct Plan {
     /// find the same files as when it began.
     #[serde(default)]
     pub searches_widely: bool,
+    /// Whether the run began under [`decide`](crate::score::decide). Otherwise a solver's claim may be among its scores.
+    #[serde(default)]
+    pub refuses_two_scores: bool,
     /// The files that are saved of each case, relative to its working directory and without `..`.
     #[serde(default)]
     pub keep: Vec<PathBuf>,

@@ -67,7 +67,7 @@ pub struct RunArgs {
     /// Take the shell, libraries and installed programs from this image, not from this machine
     #[arg(long)]
     image: Option<String>,
-    /// Regular expression whose first group is the score in a line of output [default: Score = NUMBER]
+    /// Regular expression whose first group is the score in a line of output; without --scorer, a case fails if its two outputs disagree outside of # comments [default: Score = NUMBER]
     #[arg(long, value_name = "PATTERN")]
     score: Option<String>,
     /// The cases print no score; only their exit code counts
@@ -128,6 +128,12 @@ impl RunArgs {
             ensure!(
                 plan.bundle_digest == bundle.digest,
                 "the program or the files sent with it have changed {remedy}"
+            );
+        }
+        if plan.score.is_some() && !plan.refuses_two_scores {
+            print_stderr(
+                "warning: an older Kagero began this run, and its results stay. Where a case printed different scores, it may have \
+                 taken the solver's, unlike this release. If your cases do that, start a new run",
             );
         }
         (plan.input_digest, plan.bundle_digest) = (input_digest, bundle.digest.clone());
@@ -219,6 +225,7 @@ impl RunArgs {
             local: self.local,
             best: Vec::new(),
             searches_widely: true,
+            refuses_two_scores: true,
             keep: self.keep.clone(),
             comment: None,
             commit,

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 
 pub const VERSION: u32 = 1;
 /// What a runner can do within the version. See [`Setup::unknown_to`].
-pub const REVISION: u32 = 2;
-/// From this revision on, the score on standard error overrules that on standard output.
-pub const TESTER_REVISION: u32 = 2;
+pub const REVISION: u32 = 3;
+/// From this revision on, a runner follows [`decide`](crate::score::decide). Earlier ones prefer one of the outputs.
+pub const SCORE_RULE_REVISION: u32 = 3;
 /// Inputs and outputs are held in memory, also on machines of 512 MB.
 pub const INPUT_BYTES_MAX: usize = 64 << 20;
 /// For each of standard output and standard error. A longer log is shortened.
@@ -110,7 +110,7 @@ pub enum Report {
     },
     Ready,
     Alive,
-    Finished(Outcome),
+    Finished(Box<Outcome>),
     /// The pod is being stopped. That is not the fault of its cases.
     Leaving,
     /// The runner cannot work, for example because its disk is full.
@@ -127,9 +127,12 @@ pub struct Outcome {
     #[serde(default)]
     pub usage: Usage,
     pub score: Option<String>,
-    /// A different score in an output of less authority.
+    /// A different score of less authority.
     #[serde(default)]
     pub overruled: Option<String>,
+    /// A different score earlier in the same output.
+    #[serde(default)]
+    pub superseded: Option<String>,
     pub stdout: Bytes,
     pub stderr: Bytes,
     /// For each file of [`Setup::keep`], its content or why it has none. The runner names no path.
@@ -147,6 +150,7 @@ impl Outcome {
             usage: Usage::default(),
             score: None,
             overruled: None,
+            superseded: None,
             stdout: Bytes::new(),
             stderr: Bytes::new(),
             kept: Vec::new(),

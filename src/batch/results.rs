@@ -33,6 +33,9 @@ pub struct Record {
     /// A different score that the case printed too, and that does not count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overruled: Option<String>,
+    /// A different score that an output has before the one that counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub superseded: Option<String>,
     /// Why a file of `--keep` is missing, though the case did not fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unkept: Option<String>,
@@ -57,7 +60,10 @@ impl Record {
             (End::Failed(text), _) => Some(text.clone()),
         };
         let is_good = error.is_none();
-        let overruled = outcome.overruled.as_ref().filter(|_| is_good);
+        let [overruled, superseded] = [&outcome.overruled, &outcome.superseded].map(|other| {
+            let other = other.as_ref().filter(|_| is_good);
+            other.map(|text| format!("{text:.40}"))
+        });
         let mut kept = plan.keep.iter().zip(&outcome.kept).filter(|_| is_good);
         Self {
             case,
@@ -71,7 +77,8 @@ impl Record {
             node: node.to_owned(),
             error,
             usage: outcome.usage,
-            overruled: overruled.map(|text| format!("{text:.40}")),
+            overruled,
+            superseded,
             unkept: kept.find_map(|(file, content)| {
                 Some(format!("{}: {}", file.display(), content.as_ref().err()?))
             }),

@@ -1,5 +1,6 @@
-//! Finds the score in a case's output.
+//! Finds the scores in a case's outputs, and [`decide`]s which one counts.
 
+use std::fmt;
 use std::sync::LazyLock;
 
 use anyhow::ensure;
@@ -56,16 +57,163 @@ impl ScorePattern {
         Some(found.as_str().trim().to_owned())
     }
 
-    /// The text of the last score.
-    pub fn last_in(&self, output: &[u8]) -> Option<String> {
-        let text = String::from_utf8_lossy(output);
+    pub fn scores_in(&self, output: &[u8]) -> Scores {
+        let (text, mut scores) = (String::from_utf8_lossy(output), Scores::default());
         if !text.contains(&self.literal) {
-            return None;
+            return scores;
         }
-        let lines = text.lines().rev();
-        lines
-            .filter(|line| line.contains(&self.literal))
-            .find_map(|line| whole_number(line, &self.regex.captures_iter(line).last()?))
+        for line in text.lines().rev() {
+            let series = if line.trim_start().starts_with('#') {
+                &mut scores.comments
+            } else {
+                &mut scores.plain
+            };
+            if series.earlier.is_none() && line.contains(&self.literal) {
+                let matches: Vec<_> = self.regex.captures_iter(line).collect();
+                let matches = matches.iter().rev();
+                series.extend_back(matches.map_while(|found| whole_number(line, found)));
+            }
+        }
+        scores
+    }
+}
+
+/// What matters of a row of scores, however long it is.
+#[derive(Clone, Debug, Default)]
+struct Series {
+    last: Option<String>,
+    /// The latest that differs from the last.
+    earlier: Option<String>,
+}
+
+impl Series {
+    /// Adds scores that were printed before all that it has seen, the latest first.
+    fn extend_back(&mut self, scores: impl Iterator<Item = String>) {
+        for score in scores {
+            match &self.last {
+                None => self.last = Some(score),
+                Some(last) if self.earlier.is_none() && differ(last, &score) => {
+                    self.earlier = Some(score);
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn after(mut self, before: Self) -> Self {
+        self.extend_back(before.last.into_iter().chain(before.earlier));
+        self
+    }
+}
+
+/// The scores of one output.
+#[derive(Clone, Debug, Default)]
+pub struct Scores {
+    plain: Series,
+    /// Those in lines that begin with `#`, which testers copy from the solver's answer.
+    comments: Series,
+}
+
+impl Scores {
+    /// Joins the scores of two pieces of one output.
+    pub fn after(self, before: Self) -> Self {
+        Self {
+            plain: self.plain.after(before.plain),
+            comments: self.comments.after(before.comments),
+        }
+    }
+
+    #[cfg(test)]
+    pub fn last_two(&self) -> [Option<&str>; 2] {
+        [self.plain.last.as_deref(), self.plain.earlier.as_deref()]
+    }
+}
+
+/// The scores of one command.
+#[derive(Debug)]
+pub struct Printed {
+    pub stdout: Scores,
+    pub stderr: Scores,
+}
+
+impl Printed {
+    /// Standard output and standard error: first their plain lines, then their comments.
+    fn ranks(&self) -> [[&Series; 2]; 2] {
+        let Self { stdout, stderr } = self;
+        [
+            [&stdout.plain, &stderr.plain],
+            [&stdout.comments, &stderr.comments],
+        ]
+    }
+}
+
+#[derive(Debug, Default, PartialEq)]
+pub struct Decision {
+    pub score: Option<String>,
+    /// A different score of less authority.
+    pub overruled: Option<String>,
+    /// A different score that an output has before the one that counts.
+    pub superseded: Option<String>,
+}
+
+/// The different scores in which the two outputs of a command end.
+#[derive(Debug, PartialEq)]
+pub struct Disagreement {
+    stdout: String,
+    stderr: String,
+}
+
+impl fmt::Display for Disagreement {
+    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        let Self { stdout, stderr } = self;
+        write!(
+            formatter,
+            "two scores, {stdout:.40} on standard output and {stderr:.40} on standard error: name the judge with --scorer, \
+             match only its line with --score, or silence the solver's line"
+        )
+    }
+}
+
+/// Which score of a case counts:
+///
+/// 1. The scorer's, if there is one. No solver writes to its outputs, so its standard error is a log, and comes second.
+/// 2. One in a comment only if there is no other.
+/// 3. The last of an output.
+///
+/// Between the command's two outputs nothing decides: `./tester ./solve` judges on standard error, `./solve | ./judge`
+/// on standard output, and in both the other output may have the solver's claim.
+pub fn decide(command: &Printed, scorer: Option<&Printed>) -> Result<Decision, Disagreement> {
+    let mut ranks = scorer.unwrap_or(command).ranks().into_iter();
+    let highest = ranks.find_map(|[stdout, stderr]| {
+        let score = stdout.last.as_ref().or(stderr.last.as_ref())?;
+        Some((score, [stdout, stderr]))
+    });
+    let Some((score, outputs)) = highest else {
+        return Ok(Decision::default());
+    };
+    let differs = |other: &String| differ(score, other);
+    if scorer.is_none()
+        && let Some(stderr) = outputs[1].last.clone().filter(differs)
+    {
+        let stdout = score.clone();
+        return Err(Disagreement { stdout, stderr });
+    }
+    let all = scorer.into_iter().chain([command]);
+    let all = all.flat_map(Printed::ranks).flatten();
+    let mut earlier = outputs.iter().filter_map(|series| series.earlier.clone());
+    Ok(Decision {
+        score: Some(score.clone()),
+        overruled: all.filter_map(|series| series.last.clone()).find(differs),
+        superseded: earlier.find(differs),
+    })
+}
+
+/// By value, so that `5` agrees with `5.0`.
+fn differ(one: &str, other: &str) -> bool {
+    match parse(one).zip(parse(other)) {
+        Some((one, other)) if one.is_f64() || other.is_f64() => one.as_f64() != other.as_f64(),
+        Some((one, other)) => one != other,
+        None => one != other,
     }
 }
 
@@ -87,18 +235,6 @@ fn whole_number(line: &str, captures: &Captures) -> Option<String> {
         }
     }
     Some(line[start..end].trim().to_owned())
-}
-
-/// The score that counts, and a different one that it overrules. `judged` has the last scores of the program that
-/// judges, and `claimed` those of the solver, each by falling authority.
-pub fn decide(judged: &[Option<String>], claimed: &[Option<String>]) -> [Option<String>; 2] {
-    let Some(score) = judged.iter().flatten().next() else {
-        return [None, None];
-    };
-    let value = |text: &str| parse(text)?.as_f64();
-    let differs = |other: &&String| value(other) != value(score);
-    let overruled = judged.iter().chain(claimed).flatten().find(differs);
-    [Some(score.clone()), overruled.cloned()]
 }
 
 /// The plain text with which each match begins. It may be empty.
@@ -124,6 +260,28 @@ pub fn parse(text: &str) -> Option<Number> {
 mod tests {
     use super::*;
 
+    fn last(pattern: &ScorePattern, output: &str) -> Option<String> {
+        pattern.scores_in(output.as_bytes()).plain.last
+    }
+
+    /// Standard output and standard error, in which `=` is short for `Score = `.
+    fn printed(outputs: [&str; 2]) -> Printed {
+        let pattern = ScorePattern::new(PATTERN_DEFAULT).unwrap();
+        let [stdout, stderr] =
+            outputs.map(|text| pattern.scores_in(text.replace('=', "Score = ").as_bytes()));
+        Printed { stdout, stderr }
+    }
+
+    fn decision(texts: [&str; 3]) -> Decision {
+        let [score, overruled, superseded] =
+            texts.map(|text| (!text.is_empty()).then(|| text.to_owned()));
+        Decision {
+            score,
+            overruled,
+            superseded,
+        }
+    }
+
     #[test]
     fn the_last_score_counts_and_is_never_misread() {
         let pattern = ScorePattern::new(PATTERN_DEFAULT).unwrap();
@@ -142,9 +300,7 @@ mod tests {
             ("Score = 5\nScore = nan", None),
             ("BestScore = 3", None),
         ] {
-            let score = pattern
-                .last_in(output.as_bytes())
-                .and_then(|text| parse(&text));
+            let score = last(&pattern, output).and_then(|text| parse(&text));
             assert_eq!(
                 score.map(|score| score.to_string()).as_deref(),
                 expected,
@@ -169,22 +325,68 @@ mod tests {
             (r"^\d+ (\d+)$", "7 250", "250"),
             (r"^\d+,(\d+),\d", "7,250,100", "250"),
         ] {
-            let found = ScorePattern::new(pattern).unwrap().last_in(line.as_bytes());
+            let found = last(&ScorePattern::new(pattern).unwrap(), line);
             assert_eq!(found.as_deref(), Some(expected), "{pattern} in {line}");
         }
     }
 
     #[test]
-    fn the_first_judge_decides_and_a_dissent_is_named() {
-        for (judged, claimed, expected) in [
-            (["0", "70"], "", ["0", "70"]),
-            (["", "70"], "70", ["70", ""]),
-            (["5", "5.0"], "6", ["5", "6"]),
-            (["", ""], "70", ["", ""]),
+    fn a_comment_beats_no_score_and_the_last_of_an_output_counts() {
+        for (outputs, expected) in [
+            (["", ""], ["", "", ""]),
+            (["=5", ""], ["5", "", ""]),
+            (["", "=5"], ["5", "", ""]),
+            (["=5", "=5.0"], ["5", "", ""]),
+            (["# =70", "=0"], ["0", "70", ""]),
+            (["=0", " \t#=70"], ["0", "70", ""]),
+            (["=0\n# =70", ""], ["0", "70", ""]),
+            (["# =5", "=5"], ["5", "", ""]),
+            (["# =60\n# =70", "=70"], ["70", "", ""]),
+            (["# =70", ""], ["70", "", ""]),
+            (["# =60\n# =70", ""], ["70", "", "60"]),
+            (["case #1: =5", "# =70"], ["5", "70", ""]),
+            (["", "=60\n=70\n=0\n=0"], ["0", "", "70"]),
+            (["", "=70\r=0"], ["0", "", "70"]),
+            (["=5", "=4\n=5"], ["5", "", "4"]),
+            (["=5\n=5.0", ""], ["5.0", "", ""]),
         ] {
-            let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-            let decided = decide(&judged.map(given), &[given(claimed)]);
-            assert_eq!(decided, expected.map(given));
+            let decided = decide(&printed(outputs), None);
+            assert_eq!(decided, Ok(decision(expected)), "{outputs:?}");
+        }
+    }
+
+    #[test]
+    fn no_output_of_a_command_overrules_the_other() {
+        for (outputs, expected) in [
+            (["=0", "=70"], ["0", "70"]),
+            (["=70", "=70\n=0"], ["70", "0"]),
+            (["=0\n# =70", "=70"], ["0", "70"]),
+            (["# =1", "# =2"], ["1", "2"]),
+            (["=nan", "=inf"], ["nan", "inf"]),
+            (
+                ["=9007199254740993", "=9007199254740992"],
+                ["9007199254740993", "9007199254740992"],
+            ),
+        ] {
+            let [stdout, stderr] = expected.map(str::to_owned);
+            let decided = decide(&printed(outputs), None);
+            assert_eq!(decided, Err(Disagreement { stdout, stderr }));
+        }
+    }
+
+    #[test]
+    fn only_a_scorer_counts_and_its_standard_output_comes_first() {
+        for (command, scorer, expected) in [
+            (["=70", "=71"], ["=0", ""], ["0", "70", ""]),
+            (["", "=4\n=5"], ["", "=5"], ["5", "", ""]),
+            (["=70", ""], ["# =0", ""], ["0", "70", ""]),
+            (["=70", ""], ["", ""], ["", "", ""]),
+            (["", ""], ["=5", "=6"], ["5", "6", ""]),
+            (["", ""], ["# =70", "=0"], ["0", "70", ""]),
+            (["", ""], ["=4\n=5", ""], ["5", "", "4"]),
+        ] {
+            let decided = decide(&printed(command), Some(&printed(scorer)));
+            assert_eq!(decided, Ok(decision(expected)), "{command:?} {scorer:?}");
         }
     }
 
@@ -197,8 +399,8 @@ mod tests {
             r"^total (\d)",
         ] {
             let pattern = ScorePattern::new(pattern).unwrap();
-            let line = b"total 7 sum 7x";
-            assert_eq!(pattern.last_in(line).as_deref(), Some("7"), "{pattern:?}");
+            let found = last(&pattern, "total 7 sum 7x");
+            assert_eq!(found.as_deref(), Some("7"), "{pattern:?}");
         }
         assert_eq!(leading_literal(PATTERN_DEFAULT), "Score");
         assert_eq!(leading_literal(r"a(\d)|b"), "");

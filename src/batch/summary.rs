@@ -25,6 +25,7 @@ pub struct Summary {
     crowded: u32,
     memory_bytes_max: Option<u64>,
     overruled: Tally,
+    superseded: Tally,
     unkept: Tally,
 }
 
@@ -59,9 +60,13 @@ impl Summary {
         let tolerated = WAITED_SECONDS_MAX.max(WAITED_PART_MAX * record.seconds);
         self.crowded += u32::from(record.usage.waited_seconds > Some(tolerated));
         self.memory_bytes_max = self.memory_bytes_max.max(record.usage.memory_bytes);
-        if let (Some(score), Some(other)) = (&record.score, &record.overruled) {
-            self.overruled
-                .add(&record.case, &format!("{score} counts, not {other}"));
+        for (tally, other) in [
+            (&mut self.overruled, &record.overruled),
+            (&mut self.superseded, &record.superseded),
+        ] {
+            if let (Some(score), Some(other)) = (&record.score, other) {
+                tally.add(&record.case, &format!("{score} counts, not {other}"));
+            }
         }
         if let Some(reason) = &record.unkept {
             self.unkept.add(&record.case, reason);
@@ -105,13 +110,19 @@ impl Summary {
         ));
         let overruled = self.overruled.warning(
             "printed two different scores",
-            "That of --scorer counts, or else that on standard error. If your tester prints to standard output, name it with --scorer",
+            "That of --scorer comes first, and one in a `#` comment last",
+        );
+        let superseded = self.superseded.warning(
+            "printed several scores on one output",
+            "The last counts. If that may be the solver's, use --scorer or a narrower --score",
         );
         let unkept = self.unkept.warning(
             "lack a file of --keep",
             "Name it by its path from the folder in which a case starts",
         );
-        [crowding, overruled, unkept].into_iter().flatten()
+        [crowding, overruled, superseded, unkept]
+            .into_iter()
+            .flatten()
     }
 
     pub fn to_json(&self) -> Value {
@@ -121,6 +132,7 @@ impl Summary {
             "zeros": self.signs.zeros,
             "crowded": self.crowded,
             "overruled": self.overruled.count,
+            "superseded": self.superseded.count,
             "memoryBytesMax": self.memory_bytes_max,
             "mean": self.mean(),
             "meanLog10": self.mean_log10(),

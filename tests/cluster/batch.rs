@@ -371,19 +371,95 @@ fn local_runs_are_scored_as_in_a_contest() {
 }
 
 #[test]
-fn a_tester_overrules_its_solver_and_no_number_is_cut() {
+fn the_claim_of_a_solver_never_beats_its_judge() {
     let project = Project::new("no-such-kubeconfig".into());
-    let run = |rest: &str, code: i32, words: &str| {
-        project.expect(&format!("run --local --seeds 1 {rest}"), code, words);
+    project.write("claim", "#!/bin/sh\necho Score = 70 >&2; echo answer\n");
+    project.write("judge", "#!/bin/sh\nread answer; echo Final Score = 3\n");
+    let run = |out: &str, rest: &str, code: i32, words: &str| {
+        let line = format!("run --local --seeds 1 --out {out} {rest}");
+        project.expect(&line, code, words);
+        let result = &project.results(out)["1"];
+        json!([result["score"], result["overruled"], result["superseded"]])
     };
-    run(
-        "--out a -- 'echo Score = 50 >&2; echo \"# Score = 70\"'",
-        0,
-        "(case 1: 50 counts, not 70)",
-    );
-    assert_eq!(project.results("a")["1"]["score"], 50);
-    run(
-        "--out b --score 'total: (\\d+)' -- echo total: 1,234",
+    let both = "3 on standard output and 70 on standard error: name the judge with --scorer";
+    let piped = run("piped", "-- './claim | ./judge'", 1, both);
+    assert_eq!(piped, json!([null, null, null]));
+    for (out, rest) in [
+        (
+            "narrow",
+            r"--score 'Final Score = (\d+)' -- './claim | ./judge'",
+        ),
+        ("silent", "-- './claim 2>/dev/null | ./judge'"),
+        ("agreed", "-- 'echo Score = 3.0 >&2; ./judge'"),
+    ] {
+        assert_eq!(run(out, rest, 0, "mean 3,"), json!([3, null, null]));
+    }
+    let warning = "1 cases printed two different scores (case 1: 3 counts, not 70)";
+    for (out, rest) in [
+        ("scorer", "--scorer ./judge -- ./claim"),
+        ("tester", "-- './judge >&2; echo \"# Score = 70\"'"),
+        ("comment", "-- './judge; echo \" # Score = 70\" >&2'"),
+        ("late", "-- './judge; echo \"# Score = 70\"'"),
+        ("logging", "--scorer './judge; ./claim' -- true"),
+    ] {
+        assert_eq!(run(out, rest, 0, warning), json!([3, "70", null]));
+    }
+    let warning = "1 cases printed several scores on one output (case 1: 3 counts, not 70)";
+    let shared = run("shared", "-- './claim | ./judge >&2'", 0, warning);
+    assert_eq!(shared, json!([3, null, "70"]));
+    project.expect("run --resume shared", 0, warning);
+    let crashed = run("crash", "-- './claim | ./judge; exit 4'", 1, "exit code 4");
+    assert_eq!(crashed, json!([null, null, null]));
+}
+
+#[test]
+fn a_run_that_began_under_another_rule_for_scores_is_resumed_with_a_warning() {
+    let project = Project::new("no-such-kubeconfig".into());
+    let warning = "warning: an older Kagero began this run";
+    project.expect("run --local --seeds 1-2 --out a -- echo Score = 3", 0, "");
+    project.expect("run --resume a >said", 0, "");
+    let said = project.read("said");
+    assert!(said.contains("2/2") && !said.contains(warning), "{said}");
+    let mut plan: Value = serde_json::from_str(&project.read("a/run.json")).unwrap();
+    let fields = plan.as_object_mut().unwrap();
+    assert_eq!(fields.remove("refusesTwoScores"), Some(json!(true)));
+    project.write("a/run.json", plan.to_string());
+    let results = project.read("a/results.jsonl");
+    project.write("a/results.jsonl", results.lines().next().unwrap());
+    // The older results stay, so each later command warns too.
+    for _ in 0..2 {
+        project.expect("run --resume a", 0, warning);
+        assert_eq!(project.results("a").len(), 2);
+    }
+}
+
+#[test]
+fn a_page_replaces_no_foreign_file() {
+    let project = Project::new("no-such-kubeconfig".into());
+    for (out, score) in [("a", 3), ("b", 4)] {
+        let line = format!("run --local --seeds 1-2 --out {out} -- echo Score = {score}");
+        project.expect(&line, 0, "");
+    }
+    project.write("index.html", "<!doctype html>\n<title>My site</title>\n");
+    for file in ["solve", "a/results.jsonl", "index.html"] {
+        let before = project.read(file);
+        let line = format!("compare a b --html {file}");
+        project.expect(&line, 2, "it exists, and is no page of `compare`");
+        assert_eq!(project.read(file), before);
+    }
+    project.write("page", "");
+    project.expect("compare a a --html page", 0, "");
+    let first = project.read("page");
+    assert!(first.starts_with("<!doctype html>"));
+    project.expect("compare a b --html page", 0, "");
+    assert_ne!(project.read("page"), first);
+}
+
+#[test]
+fn no_number_is_cut() {
+    let project = Project::new("no-such-kubeconfig".into());
+    project.expect(
+        "run --local --seeds 1 --out b --score 'total: (\\d+)' -- echo total: 1,234",
         1,
         "`1,234` is no number",
     );

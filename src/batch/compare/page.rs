@@ -20,8 +20,9 @@ use super::standings::{Answer, Standing};
 use super::values::{self, Key};
 use crate::results::{kept_path, log_path};
 
+/// Only a file that begins so is replaced.
+const OPENING: &str = "<!doctype html>\n<html lang=en><meta charset=utf-8><meta name=generator content='kagero batch'>";
 const HEAD: &str = concat!(
-    "<!doctype html>\n<html lang=en><meta charset=utf-8>",
     "<meta name=viewport content='width=device-width, initial-scale=1'>",
     "<meta http-equiv=Content-Security-Policy content=\"default-src 'none'; style-src 'unsafe-inline'\">\n<style>",
     include_str!("page/style.css"),
@@ -60,12 +61,14 @@ pub fn write(comparison: &Comparison, key: Option<&Key>, file: &Path) -> anyhow:
         values,
         ranking: ranking(&comparison.overall),
     };
-    let is_other = |old: Vec<u8>| !old.is_empty() && !old.starts_with(b"<!doctype html>");
-    ensure!(
-        !file.is_file() || !fs::read(&file).is_ok_and(is_other),
-        "it exists, and is no page: name another file"
-    );
-    let text = format!("{HEAD}{}\n", page.body(warnings));
+    if file.is_file() {
+        let old = fs::read(&file).context("cannot tell what it is: name another file")?;
+        ensure!(
+            old.is_empty() || old.starts_with(OPENING.as_bytes()),
+            "it exists, and is no page of `compare`: name another file"
+        );
+    }
+    let text = format!("{OPENING}{HEAD}{}\n", page.body(warnings));
     fs::write(&file, text).context("name a file that you may write")
 }
 

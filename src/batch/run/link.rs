@@ -13,7 +13,7 @@ use super::Run;
 use super::course::BuildFailed;
 use super::queue::Hand;
 use super::stream::{self, Loss, Reader, Writer};
-use crate::protocol::{Order, Outcome, Report, TESTER_REVISION, VERSION, encode};
+use crate::protocol::{Order, Outcome, Report, SCORE_RULE_REVISION, VERSION, encode};
 use crate::runner::command_line;
 
 /// A runner without work waits this long for the cases of a lost one. Then it frees its machine.
@@ -161,7 +161,7 @@ impl Link<'_> {
                 self.node
             )));
         }
-        if revision < TESTER_REVISION
+        if revision < SCORE_RULE_REVISION
             && run.setup.score.is_some()
             && !run.has_warned_of_age.replace(true)
         {

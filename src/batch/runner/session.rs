@@ -112,7 +112,7 @@ async fn obey(
             let mut slot = free.swap_remove(0);
             running.push(async move {
                 reports
-                    .send(Report::Finished(slot.run(case).await?))
+                    .send(Report::Finished(Box::new(slot.run(case).await?)))
                     .await?;
                 anyhow::Ok(slot)
             });

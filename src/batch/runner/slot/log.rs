@@ -1,7 +1,7 @@
 //! [`Log`]: an output of which only the beginning and the end are kept if it is long.
 
 use crate::protocol::OUTPUT_BYTES_MAX;
-use crate::score::ScorePattern;
+use crate::score::{ScorePattern, Scores};
 
 /// What stays at each end of a log that is longer than [`OUTPUT_BYTES_MAX`].
 const KEPT_BYTES: usize = 1 << 20;
@@ -12,9 +12,9 @@ pub struct Log<'a> {
     /// How many are missing after the first [`KEPT_BYTES`].
     left_out: usize,
     pattern: Option<&'a ScorePattern>,
-    /// Where the bytes begin that were not searched for a score, and the last score before them.
+    /// Where the bytes begin that were not searched for a score, and the scores before them.
     searched: usize,
-    earlier_score: Option<String>,
+    earlier_scores: Scores,
 }
 
 impl<'a> Log<'a> {
@@ -25,14 +25,17 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// The last score of all that was pushed.
-    pub fn score(&self) -> Option<String> {
-        self.score_before(self.bytes.len())
+    /// Those of all that was pushed.
+    pub fn scores(&self) -> Scores {
+        self.scores_before(self.bytes.len())
     }
 
-    fn score_before(&self, end: usize) -> Option<String> {
-        let score = self.pattern?.last_in(&self.bytes[self.searched..end]);
-        score.or_else(|| self.earlier_score.clone())
+    fn scores_before(&self, end: usize) -> Scores {
+        let Some(pattern) = self.pattern else {
+            return Scores::default();
+        };
+        let scores = pattern.scores_in(&self.bytes[self.searched..end]);
+        scores.after(self.earlier_scores.clone())
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
@@ -42,7 +45,7 @@ impl<'a> Log<'a> {
             let tail = self.bytes.len() - KEPT_BYTES;
             let last_break = self.bytes[tail..].iter().rposition(|byte| *byte == b'\n');
             let end = last_break.map_or(self.bytes.len(), |position| tail + position);
-            self.earlier_score = self.score_before(end);
+            self.earlier_scores = self.scores_before(end);
             self.searched = KEPT_BYTES + last_break.unwrap_or(0);
             self.shorten();
         }
@@ -102,15 +105,16 @@ mod tests {
         let (long, half) = (long.as_str(), &long[..OUTPUT_BYTES_MAX / 2]);
         for pieces in [
             ["Score = 1\n", half, "Score = 23\n", long, long],
-            ["Score = 1\n", long, "Score = 4\n", half, "Score = 23"],
-            [long, "Score = 2", "3\n", long, "\n"],
+            ["Score = 4\n", long, "Score = 1\n", half, "Score = 23"],
+            [long, "Score = 1\nScore = 2", "3\n", long, "\n"],
+            ["Score = 1\n", long, "Score = 23\n", long, "# Score = 70"],
         ] {
             let mut log = Log::new(Some(&pattern));
             for piece in pieces {
                 log.push(piece.as_bytes());
             }
             assert!(log.is_shortened());
-            assert_eq!(log.score().as_deref(), Some("23"));
+            assert_eq!(log.scores().last_two(), [Some("23"), Some("1")]);
         }
     }
 }

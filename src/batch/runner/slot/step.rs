@@ -23,7 +23,7 @@ use crate::protocol::{Case, End, KEPT_BYTES_MAX, Outcome};
 use crate::results::explain;
 use crate::runner::KILLED_DELAY;
 use crate::runner::workspace::Workspace;
-use crate::score::{self, ScorePattern};
+use crate::score::{self, Decision, ScorePattern};
 
 /// What `{}` stands for. The case's own name would need quoting in a shell's line.
 const INPUT_FILE: &str = "kagero-input";
@@ -118,12 +118,7 @@ impl<'a> Bench<'a> {
             pattern,
         )
         .await?;
-        let own = solved.scores();
-        let mut judged = if setup.scorer.is_some() {
-            [None, None]
-        } else {
-            own.clone()
-        };
+        let (own, mut of_scorer) = (solved.scores(), None);
         let Ended {
             mut end,
             seconds,
@@ -139,22 +134,28 @@ impl<'a> Bench<'a> {
             let scorer = scorer.context("saving the answer for the scorer")?;
             let scored =
                 finish(self.launcher, scorer, SCORER_TIME_MAX, Stdout::Log, pattern).await?;
-            // No solver writes here, so standard error is only the scorer's log.
-            judged = [scored.stdout.score(), scored.stderr.score()];
+            of_scorer = Some(scored.scores());
             stderr.push(&scored.stdout.finish());
             stderr.push(&scored.stderr.finish());
             if let Some(reason) = failure(&scored.end, SCORER_TIME_MAX) {
                 end = End::Failed(format!("the scorer failed: {reason}"));
             }
         }
-        let [score, overruled] = score::decide(&judged, &own);
+        let mut decision = Decision::default();
+        if end == End::Exited(0) {
+            match score::decide(&own, of_scorer.as_ref()) {
+                Ok(decided) => decision = decided,
+                Err(disagreement) => end = End::Failed(disagreement.to_string()),
+            }
+        }
         Ok(Outcome {
             index: case.index,
             end,
             seconds,
             usage,
-            score,
-            overruled,
+            score: decision.score,
+            overruled: decision.overruled,
+            superseded: decision.superseded,
             stdout: stdout.into(),
             stderr: stderr.finish().into(),
             kept: self.kept_files(),

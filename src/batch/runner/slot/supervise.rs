@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::family;
 use super::log::Log;
 use crate::protocol::{End, OUTPUT_BYTES_MAX, Usage};
-use crate::score::ScorePattern;
+use crate::score::{Printed, ScorePattern};
 
 /// A pipe ends with the processes, unless one of them has passed it to a stranger.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
@@ -39,10 +39,11 @@ pub struct Ended<'a> {
 }
 
 impl Ended<'_> {
-    /// The last score of each output, by falling authority: a tester judges on standard error, and copies the solver's
-    /// lines to standard output.
-    pub fn scores(&self) -> [Option<String>; 2] {
-        [self.stderr.score(), self.stdout.score()]
+    pub fn scores(&self) -> Printed {
+        Printed {
+            stdout: self.stdout.scores(),
+            stderr: self.stderr.scores(),
+        }
     }
 }
 
