@@ -2,6 +2,7 @@
 
 A wrong answer scores 0 or -1, and the score comes from a scorer or from an interactive tester.
 Compared are each case's score, each run's share of the best earlier scores, the table of all runs, and the time.
+The tools differ in one point: if a solver's claim is no comment, pahcer takes standard error, and Kagero fails the case.
 """
 
 import json
@@ -56,9 +57,10 @@ class Judging(NamedTuple):
 
     has_tester: bool
     mark: int
+    claim: str = "# Score = 77"
 
     def arguments(self, variant: int) -> list[str]:
-        return ["test", str(variant), str(self.mark)] if self.has_tester else ["solve", str(variant)]
+        return ["test", str(variant), str(self.mark), self.claim] if self.has_tester else ["solve", str(variant)]
 
 
 USUAL = Judging(has_tester=False, mark=0)
@@ -134,6 +136,30 @@ def compare_scores(objective: str, direction: str, judging: Judging) -> None:
     check(f"{title}, table of runs", shares == listed, f"{shares}, pahcer {listed}")
 
 
+def compare_plain_claims(objective: str, direction: str, variant: int) -> None:
+    """Exactly the cases with a claim fail, and name it beside pahcer's score. All others have pahcer's score."""
+    judging, name = Judging(has_tester=True, mark=-1, claim="Score = 77"), f"{objective}-plain-claims-{variant}"
+    run_pahcer(f"pahcer-{name}", objective, variant, judging)
+    theirs = {case["seed"]: case["score"] for case in newest_result(f"pahcer-{name}")["cases"]}
+    *records, last = map(json.loads, run_kagero(name, variant, judging, [direction]))
+    refused, wrong = 0, []
+    for record in records:
+        seed = int(Path(record["case"]).stem)
+        expected = theirs.pop(seed)
+        if record["exit"] == 1:
+            holds = record["score"] is None and expected == 0
+        elif seed % 3 == 0:
+            both = f"77 on standard output and {expected or judging.mark} on standard error"
+            holds = record["score"] is None and both in record["error"]
+            refused += 1
+        else:
+            holds = record["score"] == (expected or judging.mark)
+        if not holds:
+            wrong.append(record)
+    holds = not wrong and not theirs and last["summary"]["failed"] >= refused > 0
+    check(f"{name}, scores and refusals", holds, f"{refused} refused, {len(theirs)} missing, wrong: {wrong[:3]}")
+
+
 def compare_time() -> None:
     """The tools take turns, so that a change of the machine's load meets both. Each starts with an empty folder."""
     ours, theirs = [], []
@@ -164,6 +190,9 @@ def main() -> None:
         for judging in JUDGINGS:
             compare_scores("Max", "--maximize", judging)
             compare_scores("Min", "--minimize", judging)
+        for variant in range(VARIANTS):
+            compare_plain_claims("Max", "--maximize", variant)
+            compare_plain_claims("Min", "--minimize", variant)
     if "time" in parts:
         compare_time()
     sys.exit(f"{len(failures)} checks failed" if failures else 0)

@@ -2,8 +2,9 @@
 //
 //   contest solve VARIANT < IN       works for 10 ms of processor time, and prints an answer
 //   contest score IN OUT MARK        prints the answer's score, which is MARK if it is wrong
-//   contest test VARIANT MARK < IN   an interactive tester: starts the solver, copies its lines to standard output, and
-//                                    prints the score on standard error. In every third case, the solver claims another
+//   contest test VARIANT MARK CLAIM < IN
+//                                    an interactive tester: starts the solver, copies its lines to standard output, and
+//                                    prints the score on standard error. In every third case, the solver adds the line CLAIM
 //
 // Each variant has other scores, other wrong answers, and other cases in which it crashes. Some are wrong in all.
 #include <stdio.h>
@@ -31,12 +32,12 @@ static int score(FILE *input, FILE *answer, long mark) {
     return 0;
 }
 
-static int test(long variant, long mark) {
+static int test(long variant, long mark, const char *claim) {
     long seed, size, claimed, value;
     char line[200];
     if (scanf("%ld %ld", &seed, &size) != 2) return 2;
-    const char *const claim = seed % 3 == 0 ? "echo Score = 77" : "true";
-    snprintf(line, sizeof line, "echo %ld %ld | ./contest solve %ld && %s", seed, size, variant, claim);
+    snprintf(line, sizeof line, "echo %ld %ld | ./contest solve %ld && %s '%s'", seed, size, variant,
+             seed % 3 == 0 ? "echo" : "true", claim);
     FILE *const solver = popen(line, "r");
     if (!solver || fscanf(solver, "%ld %ld", &claimed, &value) != 2) return 1;
     printf("%ld %ld", claimed, value);
@@ -48,6 +49,6 @@ static int test(long variant, long mark) {
 int main(int argc, char **argv) {
     if (argc == 3 && strcmp(argv[1], "solve") == 0) return solve(atol(argv[2]));
     if (argc == 5 && strcmp(argv[1], "score") == 0) return score(fopen(argv[2], "r"), fopen(argv[3], "r"), atol(argv[4]));
-    if (argc == 4 && strcmp(argv[1], "test") == 0) return test(atol(argv[2]), atol(argv[3]));
+    if (argc == 5 && strcmp(argv[1], "test") == 0) return test(atol(argv[2]), atol(argv[3]), argv[4]);
     return 2;
 }
