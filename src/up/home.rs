@@ -237,3 +237,14 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     kagero_durable::write(path, text.as_bytes(), 0o600)
         .with_context(|| format!("writing {}", path.display()))
 }
+
+#[cfg(test)]
+impl Home {
+    pub fn in_folder(folder: &Path) -> Self {
+        Self {
+            name: "test".to_owned(),
+            folder: folder.to_owned(),
+            kubeconfig: None,
+        }
+    }
+}

@@ -13,6 +13,7 @@ use crate::shell::Shell;
 
 pub const CONFIG_PATH: &str = "/etc/kagero/config.yaml";
 const ENVIRONMENT_PATH: &str = "/etc/kagero/environment";
+const SURVEY: &str = include_str!("survey.sh");
 /// Prints `yes` if a node has been in a cluster here. `$1` is its data directory. The first releases keep no identity.
 const REMEMBERS: &str = r#"if grep -qsE '"cluster": *"' /etc/kagero/node_identity.json /var/lib/kagero/node_identity.json ||
   [ -n "$(find /var/lib/kagero/*/state/snapshots "$1/state/snapshots" -type f 2>/dev/null)" ]; then printf yes; fi"#;
@@ -146,8 +147,8 @@ fn data_dir(settings: Option<&Settings>) -> &str {
     own.unwrap_or("/var/lib/kagero")
 }
 
-async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
-    let text = shell.run(include_str!("survey.sh"), &[]).await?;
+/// The output of [`SURVEY`] by name, unless the machine cannot take a node yet.
+fn read_survey(text: &str) -> anyhow::Result<BTreeMap<&str, &str>> {
     let found: BTreeMap<_, _> = text
         .lines()
         .filter_map(|line| line.split_once('='))
@@ -163,6 +164,13 @@ async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
         "its first boot has not installed its node yet. Wait for that; `cloud-init status --long` there says how it goes. To install \
          it with `up` instead, remove /etc/kagero/settings there"
     );
+    Ok(found)
+}
+
+async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
+    let text = shell.run(SURVEY, &[]).await?;
+    let found = read_survey(&text)?;
+    let fact = |name: &str| found.get(name).copied().unwrap_or_default();
     let architecture = match fact("architecture") {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -280,5 +288,41 @@ impl Facts {
             remembers: false,
             restoring: None,
         }
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::fs;
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_machine_is_refused_until_its_first_boot_has_installed_the_node() {
+        let root = tempfile::tempdir().unwrap();
+        for folder in ["etc/kagero", "run/systemd/system"] {
+            fs::create_dir_all(root.path().join(folder)).unwrap();
+        }
+        // The script sees the temporary folder in place of this machine's files, and no services.
+        let mut script = format!("systemctl() {{ false; }}; ip() {{ false; }}\n{SURVEY}");
+        for folder in ["/etc/", "/run/", "/usr/local/"] {
+            script = script.replace(folder, &format!(".{folder}"));
+        }
+        let refusal = || {
+            let mut shell = Command::new("sh");
+            let output = shell.args(["-ec", &script]).current_dir(&root).output();
+            let output = output.unwrap();
+            assert!(output.status.success(), "{output:?}");
+            let text = String::from_utf8(output.stdout).unwrap();
+            read_survey(&text).err().map(|error| error.to_string())
+        };
+        assert_eq!(refusal(), None);
+        fs::write(root.path().join("etc/kagero/settings"), "").unwrap();
+        let error = refusal().unwrap();
+        assert!(error.starts_with("its first boot has not"), "{error}");
+        fs::write(root.path().join("etc/kagero/config.yaml"), "").unwrap();
+        assert_eq!(refusal(), None);
     }
 }

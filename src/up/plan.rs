@@ -134,6 +134,19 @@ pub fn secret<'a>(
     Ok(Some(chosen))
 }
 
+/// Fails if no machine can tell whether a secret that the laptop has not saved yet is the cluster's. A machine with the
+/// secret in a file can, and so can a running node.
+pub fn check_secret_can_be_tried(machines: &[Facts]) -> anyhow::Result<()> {
+    let can_tell = |it: &Facts| it.secret.is_some() || (it.vault().is_some() && it.is_running());
+    match first_vault(machines) {
+        Some((destination, vault)) if !machines.iter().any(can_tell) => bail!(
+            "{destination}: no node runs, and only a node can tell whether --secret is the secret in {vault}. Run \
+             `systemctl start kagero` there, and repeat this. If it does not stay up, `journalctl -u kagero` says why"
+        ),
+        _ => Ok(()),
+    }
+}
+
 /// The first machine that reads the secret from a vault, and that vault.
 fn first_vault(machines: &[Facts]) -> Option<(&str, &str)> {
     let mut all = machines.iter();

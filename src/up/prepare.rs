@@ -67,10 +67,7 @@ impl Sources {
         let (record, own_secret) = (home.record()?, self.own_secret(home)?);
         let (mut machines, silent) = logins::connect(&self.machines, &record, wishes).await?;
         let mut facts: Vec<_> = machines.iter().map(|it| it.facts.clone()).collect();
-        let secret = plan::secret(own_secret.as_deref(), &facts, &home.name)?.map_or_else(
-            || ClusterSecret::generate(Entropy::from_system().bytes()) + "\n",
-            str::to_owned,
-        );
+        let secret = choose_secret(own_secret.as_deref(), home, &facts)?;
         let cluster =
             Cluster::new(&ClusterSecret::parse(&secret).context("the cluster's secret")?)?;
         let entries = logins::entries(&cluster, &facts).await?;
@@ -114,6 +111,17 @@ impl Sources {
         );
         Ok(Some(given))
     }
+}
+
+/// The secret of this run, which the laptop will save. [`ask_nodes`] tries it on the nodes that read a vault.
+fn choose_secret(own: Option<&str>, home: &Home, machines: &[Facts]) -> anyhow::Result<String> {
+    let Some(secret) = plan::secret(own, machines, &home.name)? else {
+        return Ok(ClusterSecret::generate(Entropy::from_system().bytes()) + "\n");
+    };
+    if home.secret()?.is_none() {
+        plan::check_secret_can_be_tried(machines)?;
+    }
+    Ok(secret.to_owned())
 }
 
 /// Returns the client of a node that serves the cluster. A node that has found none counts as absent.
@@ -273,5 +281,40 @@ impl Findings<'_> {
             .filter(|it| it.step.action != Action::Nothing);
         all(join_all(changing.map(check)).await)?;
         Ok(targets)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_that_no_machine_can_check_is_refused_unless_it_is_saved() {
+        let folder = tempfile::tempdir().unwrap();
+        let home = Home::in_folder(folder.path());
+        let with_vault = |number, process| Facts {
+            settings: Some(settings::parse("secret: azure://vault/kagero").unwrap()),
+            process,
+            ..Facts::empty(number)
+        };
+        let with_file = Facts {
+            secret: Some("given".to_owned()),
+            ..Facts::empty(2)
+        };
+        let choose = |other: Facts| {
+            let machines = [with_vault(1, Process::Absent), other];
+            choose_secret(Some("given"), &home, &machines)
+        };
+        for other in [with_vault(2, Process::Absent), Facts::empty(2)] {
+            let error = choose(other).unwrap_err().to_string();
+            assert!(error.starts_with("root@m1: no node runs"), "{error}");
+        }
+        for other in [with_vault(2, Process::Stale), with_file] {
+            assert_eq!(choose(other).unwrap(), "given");
+        }
+        let of_empty_machines = choose_secret(Some("given"), &home, &[Facts::empty(1)]);
+        assert_eq!(of_empty_machines.unwrap(), "given");
+        home.save_secret("given").unwrap();
+        assert_eq!(choose(with_vault(2, Process::Absent)).unwrap(), "given");
     }
 }
