@@ -147,3 +147,18 @@ fn the_shell_scripts_have_valid_posix_syntax() {
     assert!(help.status.success());
     assert!(String::from_utf8(help.stdout).unwrap().contains("--seeds"));
 }
+
+#[test]
+fn the_cloud_modules_and_the_program_have_the_same_month() {
+    let program = fs::read_to_string("src/client/cost.rs").unwrap();
+    let (_, rest) = program.split_once("HOURS_PER_MONTH: f64 = ").unwrap();
+    let hours: f64 = rest.split_once(';').unwrap().0.parse().unwrap();
+    let module = fs::read_to_string("deploy/cloud/common/costs.tf").unwrap();
+    // A variable's default cannot name a local value, so the module has the number twice.
+    for text in [
+        format!("month_hours = {hours}\n"),
+        format!("optional(number, 4 * 60 * {hours})"),
+    ] {
+        assert!(module.contains(&text), "costs.tf lacks `{text}`");
+    }
+}
