@@ -2,7 +2,7 @@
 
 A wrong answer scores 0 or -1, and the score comes from a scorer or from an interactive tester.
 Compared are each case's score, each run's share of the best earlier scores, the table of all runs, and the time.
-The tools differ in one point: if a solver's claim is no comment, pahcer takes standard error, and Kagero fails the case.
+The tools differ if a solver's claim is no comment: pahcer takes standard error, and Kagero fails the case.
 """
 
 import json
