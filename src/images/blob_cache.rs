@@ -56,15 +56,17 @@ impl BlobCache {
         Ok(rustix::fs::open(&self.0, flags, Mode::RUSR | Mode::WUSR)?.into())
     }
 
-    /// Turns a draft with this digest into a blob. Returns false if the disk is too full for that.
-    pub(crate) fn keep(&self, draft: &File, digest: &Digest) -> io::Result<bool> {
-        if percent_used(&self.0)? > Limits::default().low_percent {
-            return Ok(false);
-        }
+    /// Whether a new blob would outlive the next garbage collection. A draft must have been made before.
+    pub(crate) fn has_room(&self) -> io::Result<bool> {
+        Ok(percent_used(&self.0)? < Limits::default().high_percent)
+    }
+
+    /// Turns a draft with this digest into a blob.
+    pub(crate) fn keep(&self, draft: &File, digest: &Digest) -> io::Result<()> {
         let from = format!("/proc/self/fd/{}", draft.as_raw_fd());
         let to = self.0.join(digest.as_str());
         match rustix::fs::linkat(CWD, from, CWD, to, AtFlags::SYMLINK_FOLLOW) {
-            Ok(()) | Err(Errno::EXIST) => Ok(true),
+            Ok(()) | Err(Errno::EXIST) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }

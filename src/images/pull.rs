@@ -53,23 +53,44 @@ impl ImageStore {
     ) -> Result<Image, ImageError> {
         let reference = parse_name(name)?;
         let neighbours = self.neighbours.get().filter(|it| (it.exist)());
+        let pull = |neighbours| self.pull_from_any(&reference, credentials, neighbours, progress);
+        let pulled = pull(neighbours).await;
+        if matches!(pulled, Err(ImageError::DiskFull(_))) {
+            // The image may fit without the cache, and without drafts.
+            let store_error = |error| self.store_error(error);
+            if neighbours.is_some() || !self.cache.list().map_err(store_error)?.is_empty() {
+                self.cache.clear().map_err(store_error)?;
+                return pull(None).await;
+            }
+        }
+        pulled
+    }
+
+    /// Tries the mirrors, and then the registry.
+    async fn pull_from_any(
+        &self,
+        reference: &Reference,
+        credentials: &Credentials,
+        neighbours: Option<&Neighbours>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<Image, ImageError> {
         let mirrors = self.options.mirrors.get(&reference.registry);
         for mirror in mirrors.into_iter().flatten() {
             let source = Source::mirror(mirror, &reference.registry)?;
             match self
-                .pull_from(source, &reference, credentials, neighbours, progress)
+                .pull_from(source, reference, credentials, neighbours, progress)
                 .await
             {
                 Err(error @ (ImageError::DiskFull(_) | ImageError::Store(_))) => return Err(error),
                 Err(error) => {
-                    tracing::info!(mirror, name, %error, "cannot pull the image from a mirror; trying the next source");
+                    tracing::info!(mirror, name = %reference, %error, "cannot pull the image from a mirror; trying the next source");
                 }
                 image => return image,
             }
         }
         self.pull_from(
             Source::origin(&reference.registry),
-            &reference,
+            reference,
             credentials,
             neighbours,
             progress,
@@ -256,12 +277,7 @@ impl ImageStore {
             .zip(&manifest.layers)
             .filter(|(id, _)| !self.layers.has(id));
         let needed = missing_layers.fold(0, |sum: u64, (_, layer)| sum.saturating_add(layer.size));
-        let mut free = FreeSpace::of(&self.directory)?.free_bytes();
-        if needed > free {
-            let cleared = self.cache.clear();
-            cleared.map_err(|error| self.store_error(error))?;
-            free = FreeSpace::of(&self.directory)?.free_bytes();
-        }
+        let free = FreeSpace::of(&self.directory)?.free_bytes();
         if needed > free {
             let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
             let reason = format!(

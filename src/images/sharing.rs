@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kagero_image_format::digest::{Digest, Hasher};
 use tokio::sync::{OnceCell, mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::ImageError;
 use crate::blob_cache::BlobCache;
@@ -27,6 +27,8 @@ use crate::store::ImageStore;
 /// How long a pull waits for other nodes, besides the time that the blob takes at [`BYTES_PER_SECOND_MIN`].
 const PATIENCE: Duration = Duration::from_secs(60);
 const BYTES_PER_SECOND_MIN: u64 = 512 << 10;
+/// This long after its start, a pull waits for no other node. That leaves the registry most of the time that a pull has.
+const SHARING_DURATION_MAX: Duration = Duration::from_secs(5 * 60);
 /// How many nodes are asked for one blob.
 const HOLDERS_MAX: usize = 8;
 /// A blob is shared only if the disk has room for this many times its size, because the unpacked layer must fit beside it.
@@ -104,6 +106,7 @@ pub(crate) struct Sharing<'a> {
     is_manifest_public: OnceCell<bool>,
     /// Set once the neighbours have let this pull down, so that it does not wait for them again.
     has_given_up: AtomicBool,
+    started_at: Instant,
 }
 
 impl<'a> Sharing<'a> {
@@ -121,6 +124,7 @@ impl<'a> Sharing<'a> {
             manifest_path: format!("manifests/{version}"),
             is_manifest_public: OnceCell::new(),
             has_given_up: AtomicBool::new(false),
+            started_at: Instant::now(),
         }
     }
 
@@ -166,7 +170,8 @@ impl<'a> Sharing<'a> {
             return Supply::Registry(None);
         }
         let patience = PATIENCE + Duration::from_secs(size / BYTES_PER_SECOND_MIN);
-        match timeout(patience, self.take_turns(registry, blob, size)).await {
+        let deadline = (Instant::now() + patience).min(self.started_at + SHARING_DURATION_MAX);
+        match timeout_at(deadline, self.take_turns(registry, blob, size)).await {
             Ok(Ok(Some(supply))) => return supply,
             Ok(Ok(None)) => {}
             Ok(Err(error)) => log_cache_error(&error),
@@ -204,6 +209,7 @@ impl<'a> Sharing<'a> {
         let mut failed_holder = None;
         for _ in 0..HOLDERS_MAX {
             let draft = self.store.cache.draft()?;
+            let may_keep = self.store.cache.has_room()?;
             let (reply, turn) = oneshot::channel();
             // If the node is stopping, the reply is dropped too.
             drop(self.neighbours.wants.send(Want {
@@ -222,13 +228,15 @@ impl<'a> Sharing<'a> {
                 chunks,
             }) = transfer
             else {
-                return Ok(Some(Supply::Registry(Some(Duty { draft, kept }))));
+                // Without a duty, the turn passes to the next node at once.
+                let duty = may_keep.then_some(Duty { draft, kept });
+                return Ok(Some(Supply::Registry(duty)));
             };
             let digest = blob.clone();
             let received = run_blocking(move || Ok(receive(chunks, draft, &digest, size)));
             if let Some(file) = received.await.map_err(io::Error::other)?? {
                 tracing::debug!(%blob, holder, "another node has delivered a part of an image");
-                if should_keep {
+                if should_keep && may_keep {
                     keep(&self.store.cache, &file, blob, kept);
                 }
                 return Ok(Some(Supply::Neighbour(file)));
@@ -263,8 +271,7 @@ fn receive(
 fn keep(cache: &BlobCache, draft: &File, blob: &Digest, kept: oneshot::Sender<()>) {
     match cache.keep(draft, blob) {
         // This fails only while the node stops.
-        Ok(true) => kept.send(()).unwrap_or_default(),
-        Ok(false) => {}
+        Ok(()) => kept.send(()).unwrap_or_default(),
         Err(error) => log_cache_error(&error),
     }
 }

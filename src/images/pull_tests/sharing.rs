@@ -23,8 +23,15 @@ fn parts() -> BTreeMap<Digest, Vec<u8>> {
 
 /// Wants a token, and gives paths that contain `private` only for that of [`LOGIN`].
 fn registry(private: &'static str) -> Server {
+    server(private, "GET HEAD")
+}
+
+fn server(private: &'static str, methods: &'static str) -> Server {
     let image = image();
     Server::start(move |request| {
+        if !methods.contains(&request.method) {
+            return Answer::new(405, b"");
+        }
         let authorization = request.headers.get("authorization").map(String::as_str);
         if request.path.starts_with("/token") {
             let token =
@@ -57,7 +64,16 @@ async fn pull(
     has_login: bool,
     deliver: impl Fn(&Want) -> Option<Vec<u8>>,
 ) -> (TestStore, Result<Image, ImageError>, usize) {
-    let (store, turns) = (TestStore::new(), Mutex::new(0));
+    pull_into(TestStore::new(), server, has_login, deliver).await
+}
+
+async fn pull_into(
+    store: TestStore,
+    server: &Server,
+    has_login: bool,
+    deliver: impl Fn(&Want) -> Option<Vec<u8>>,
+) -> (TestStore, Result<Image, ImageError>, usize) {
+    let turns = Mutex::new(0);
     let (wants, mut queue) = mpsc::unbounded_channel::<Want>();
     let exist = Arc::new(|| true);
     store.inner.share_with(Neighbours { exist, wants });
@@ -114,7 +130,7 @@ async fn a_public_image_is_kept_as_it_came_and_a_neighbour_spares_all_downloads(
 }
 
 #[tokio::test]
-async fn what_needs_a_login_is_neither_kept_nor_taken_from_a_neighbour() {
+async fn what_needs_a_login_is_not_kept_and_a_private_image_asks_no_neighbour() {
     let server = registry("/v2/");
     let (store, pulled, turns) = pull(&server, true, |_| None).await;
     assert_eq!((pulled.unwrap().id, turns), (image().id, 0));
@@ -127,10 +143,46 @@ async fn what_needs_a_login_is_neither_kept_nor_taken_from_a_neighbour() {
     );
     assert_eq!((turns, store.layers().len()), (0, 0));
 
+    // With a public manifest the pull takes its turns, but keeps no other part.
     let (store, pulled, _) = pull(&registry("/blobs/"), true, |_| None).await;
     pulled.unwrap();
     let manifest = Digest::of(&image().manifest);
     assert_eq!(cache_of(&store).list().unwrap(), [manifest]);
+}
+
+#[tokio::test]
+async fn a_registry_that_refuses_head_still_has_its_layers_shared() {
+    for has_login in [false, true] {
+        let server = server("nothing", "GET");
+        let (store, pulled, _) = pull(&server, has_login, |_| None).await;
+        pulled.unwrap();
+        let mut cached = cache_of(&store).list().unwrap();
+        cached.sort();
+        assert_eq!(cached, Vec::from_iter(image().blobs.into_keys()));
+    }
+}
+
+#[tokio::test]
+async fn a_nearly_full_disk_keeps_nothing_and_the_cache_makes_way_for_an_image() {
+    let (disk, server) = (TempMount::new("tmpfs", "size=64m"), registry("nothing"));
+    let on_disk = |name: &str| {
+        let directory = TempDir::new_in(disk.0.path()).unwrap();
+        let inner = ImageStore::open(directory.path(), Options::default()).unwrap();
+        fs::create_dir(directory.path().join("cache")).unwrap();
+        fs::write(directory.path().join(name), vec![0; 38 << 20]).unwrap();
+        TestStore { inner, directory }
+    };
+    fs::write(disk.0.path().join("other"), vec![0; 20 << 20]).unwrap();
+    let (store, pulled, turns) = pull_into(on_disk("data"), &server, false, |_| None).await;
+    assert_eq!((pulled.unwrap().id, turns), (image().id, 1));
+    assert!(cache_of(&store).list().unwrap().is_empty());
+    drop(store);
+
+    let store = on_disk(&format!("cache/{}", Digest::of(b"old")));
+    let large = PackedImage::new(&[Tar::default().file("a", &random_text(7 << 20))]);
+    let server = Server::start(move |request| large.answer(&request.path));
+    store.pull(&format!("{}/a", server.address)).await.unwrap();
+    assert!(cache_of(&store).list().unwrap().is_empty());
 }
 
 #[tokio::test]

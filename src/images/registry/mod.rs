@@ -111,11 +111,22 @@ impl Registry {
         auth_states.values().any(|state| state.has_sent_login)
     }
 
-    /// Whether one HEAD request for this path in the repository succeeds.
+    /// Whether the registry begins to send this path of the repository. Some servers and signed links refuse HEAD alone.
     pub async fn may_read(&self, path: &str) -> bool {
-        let request = self.send(Method::HEAD, path, Some(MANIFEST_MEDIA_TYPES), 0);
-        let answer = tokio::time::timeout(self.timeouts.response, request).await;
-        matches!(answer, Ok(Ok(_)))
+        for method in [Method::HEAD, Method::GET] {
+            let request = self.send(method, path, Some(MANIFEST_MEDIA_TYPES), 0);
+            match tokio::time::timeout(self.timeouts.response, request).await {
+                Ok(Ok(_)) => return true,
+                Ok(Err(Failure { error, .. })) => {
+                    tracing::debug!(path, %error, "cannot read a part of an image without a login");
+                    if matches!(error, ImageError::Unauthorized(_)) {
+                        break;
+                    }
+                }
+                Err(_) => break,
+            }
+        }
+        false
     }
 
     /// Fetches the raw bytes of a manifest or index, by tag or digest.

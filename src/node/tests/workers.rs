@@ -14,6 +14,9 @@ use kagero_env::network::{Network, PeerRole};
 use kagero_env::testing::network::TestNet;
 use kagero_epochs::archive::ListedNode;
 use kagero_epochs::membership::workers::WorkerService;
+use kagero_protocol::blob_sharing::{
+    BlobRequest, Grant, Holder, ToAsker, TurnRequest, request_blobs,
+};
 use kagero_protocol::commit::Commit;
 use kagero_protocol::dial::{Connection, dial, dial_node, receive_hello};
 use kagero_protocol::images::{ImageCall, PushedImage};
@@ -337,6 +340,49 @@ async fn a_compromised_worker_reads_only_what_its_pods_may_read() {
         let connection = dial(&*attacker, &peer_address(1), None).await.unwrap();
         assert_eq!(is_answered(connection, &frame).await, expected, "{frame:?}");
     }
+}
+
+#[actix::test]
+async fn a_worker_reads_no_cache_itself_and_announces_blobs_only_as_itself() {
+    tokio::time::pause();
+    let net = TestNet::default();
+    let (member, _worker) = start_member_and_worker(&net).await;
+    wait_for_worker_node(&member.client(&net)).await;
+    let ask = async |role, request| {
+        let (network, address) = (net.network_as(role, &secret()), peer_address(1));
+        let (_outbox, mut inbox) = request_blobs(&*network, &address, request).await.ok()?;
+        inbox.next().await?.ok()
+    };
+    let holder = |node: &str, address: &str| Holder {
+        node: node.to_owned(),
+        address: address.to_owned(),
+    };
+    let blob = kagero_images::Digest::of(b"layer");
+    let read = BlobRequest::Read(blob.clone());
+    let announce = BlobRequest::Announce(holder("n1", "127.0.0.1:22"), vec![blob.clone()]);
+    let turn = BlobRequest::Turn(TurnRequest {
+        asker: holder("n2", &peer_address(2)),
+        registry: "https://a.example".to_owned(),
+        blob,
+        size: 5,
+        failed_holder: None,
+    });
+    for (role, request, is_answered) in [
+        (PeerRole::Member, &read, true),
+        (worker(), &read, false),
+        (PeerRole::Unauthenticated, &turn, false),
+        (worker_identity_with_key(2), &announce, false),
+        (worker(), &announce, true),
+    ] {
+        let answer = ask(role.clone(), request.clone()).await;
+        assert_eq!(answer.is_some(), is_answered, "{role:?}: {request:?}");
+    }
+    let Some(ToAsker::Grant(Grant::Neighbour { holder: named, .. })) =
+        ask(PeerRole::Member, turn).await
+    else {
+        panic!("the worker's announcement should count");
+    };
+    assert_eq!(named, holder("n4", &peer_address(4)));
 }
 
 /// An attacker has a join token that is valid for the worker's node name, and pretends to be the worker's machine.

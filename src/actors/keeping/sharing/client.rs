@@ -170,7 +170,9 @@ impl BlobClient {
                 last.as_ref()
                     .is_none_or(|(told, at)| told != leader || at.elapsed() >= ANNOUNCE_INTERVAL)
             };
-            if let Some(leader) = self.leader().await.filter(is_due) {
+            let leader = self.leader().await;
+            let has_leader = leader.is_some();
+            if let Some(leader) = leader.filter(is_due) {
                 let blobs = self.cached_blobs().await;
                 if blobs.is_empty() {
                     self.has_kept.notified().await;
@@ -185,7 +187,8 @@ impl BlobClient {
                 last = is_settled.then(|| (leader, Instant::now()));
             }
             timers::sleep(LEADER_CHECK_INTERVAL).await;
-            if self.has_kept.notified().now_or_never().is_some() {
+            // A leader that returns may be a new process.
+            if self.has_kept.notified().now_or_never().is_some() || !has_leader {
                 last = None;
             }
         }

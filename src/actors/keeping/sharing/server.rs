@@ -1,6 +1,6 @@
 //! [`BlobServer`] answers other nodes' requests about the blobs of public images.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::io;
 
@@ -9,10 +9,11 @@ use futures::future::LocalBoxFuture;
 use kagero_env::frames::{self, Budget, Inbox, Outbox};
 use kagero_env::network::{BoxStream, PeerRole};
 use kagero_env::volumes::run_blocking;
-use kagero_epochs::membership::workers::WorkerService;
+use kagero_epochs::membership::workers::{WorkerService, owns_node_name};
 use kagero_images::{BlobCache, Digest};
 use kagero_protocol::blob_sharing::{BlobRequest, FromAsker, Grant, Holder, ToAsker, TurnRequest};
 use kagero_protocol::images::BLOB_CHUNK_BYTES;
+use kagero_protocol::registration::decode_registered_node;
 use kagero_protocol::roles::Role;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -20,11 +21,13 @@ use tokio::time::Instant;
 use super::read_blob;
 use super::tracker::{Ticket, Tracker};
 
-/// How many blobs this node sends from its disk at once, and how many it passes on to workers. Each takes a megabyte.
-const TRANSFERS_MAX: usize = 8;
+/// How many small blobs, and how many large ones, the leader passes on to workers at once. Each takes a megabyte.
+const RELAYS_MAX: usize = 8;
+/// A small blob does not queue behind large ones, because its asker waits less long.
+const SMALL_BYTES_MAX: u64 = 16 << 20;
 /// An asker sends two tiny frames.
 const FRAME_BYTES_MAX: usize = 1 << 10;
-/// The most that the tracker keeps of a text from a request: an address or a URL.
+/// The most that the tracker keeps of a text from a request: a name or a URL.
 const TEXT_BYTES_MAX: usize = 512;
 
 /// The tracker, which is asked while this node leads, and this node's cached blobs.
@@ -33,8 +36,8 @@ pub struct BlobServer {
     workers: WorkerService,
     budget: Budget,
     tracker: RefCell<Tracker>,
-    reads: Semaphore,
-    relays: Semaphore,
+    small_relays: Semaphore,
+    large_relays: Semaphore,
 }
 
 /// Releases its ticket when it is dropped.
@@ -59,8 +62,8 @@ impl BlobServer {
             workers,
             budget,
             tracker: RefCell::default(),
-            reads: Semaphore::new(TRANSFERS_MAX),
-            relays: Semaphore::new(TRANSFERS_MAX),
+            small_relays: Semaphore::new(RELAYS_MAX),
+            large_relays: Semaphore::new(RELAYS_MAX),
         }
     }
 
@@ -99,14 +102,17 @@ impl BlobServer {
     ) {
         match request {
             BlobRequest::Turn(request) => {
+                let Some(asker) = self.checked(request.asker, peer_role) else {
+                    return;
+                };
                 let request = TurnRequest {
-                    asker: checked(request.asker, peer_role),
+                    asker,
                     registry: shortened(request.registry),
                     failed_holder: request.failed_holder.map(shortened),
                     ..request
                 };
                 let (blob, is_worker) = (request.blob.clone(), *peer_role != PeerRole::Member);
-                let now = Instant::now();
+                let (size, now) = (request.size, Instant::now());
                 let (ticket, grant) = self.tracker.borrow_mut().enqueue(request, is_worker, now);
                 let mut place = Place {
                     tracker: &self.tracker,
@@ -117,7 +123,7 @@ impl BlobServer {
                     let grant = grant.await.expect("the ticket is not released yet");
                     send(outbox, ToAsker::Grant(grant.clone())).await;
                     if is_worker && let Grant::Neighbour { holder, .. } = grant {
-                        self.relay(outbox, &holder, blob).await;
+                        self.relay(outbox, &holder, blob, size).await;
                     }
                 };
                 place.has_kept = until_asker_leaves(inbox, granting).await;
@@ -130,7 +136,10 @@ impl BlobServer {
                 until_asker_leaves(inbox, sending).await;
             }
             BlobRequest::Announce(holder, blobs) => {
-                let (holder, now) = (checked(holder, peer_role), Instant::now());
+                let Some(holder) = self.checked(holder, peer_role) else {
+                    return;
+                };
+                let now = Instant::now();
                 self.tracker.borrow_mut().announce(holder, blobs, now);
                 until_asker_leaves(inbox, send(outbox, ToAsker::End(None))).await;
             }
@@ -139,7 +148,6 @@ impl BlobServer {
 
     async fn send_blob(&self, outbox: &Outbox<ToAsker>, blob: Digest) -> io::Result<()> {
         let cache = self.cache.clone().ok_or(io::ErrorKind::NotFound)?;
-        let _permit = self.reads.acquire().await;
         let now = self.workers.clock.wall_time().into();
         let mut cached = run_blocking(move || cache.open(&blob, now)).await?;
         loop {
@@ -153,12 +161,40 @@ impl BlobServer {
         }
     }
 
-    async fn relay(&self, outbox: &Outbox<ToAsker>, holder: &Holder, blob: Digest) {
-        let _permit = self.relays.acquire().await;
-        let pass_on = async |chunk| send(outbox, ToAsker::Chunk(chunk)).await;
+    /// Passes at most `size` bytes on to a worker.
+    async fn relay(&self, outbox: &Outbox<ToAsker>, holder: &Holder, blob: Digest, size: u64) {
+        let relays = if size <= SMALL_BYTES_MAX {
+            &self.small_relays
+        } else {
+            &self.large_relays
+        };
+        let _permit = relays.acquire().await;
+        let passed = Cell::new(0);
+        let pass_on = async |chunk: Bytes| {
+            passed.update(|bytes| bytes + chunk.len() as u64);
+            passed.get() <= size && send(outbox, ToAsker::Chunk(chunk)).await
+        };
         let read = read_blob(&*self.workers.network, &holder.address, blob, pass_on).await;
-        let reason = read.err().map(|error| shortened(error.to_string()));
+        // The cause stays here: it would tell a worker what listens at an address.
+        let reason = read.err().map(|error| {
+            tracing::debug!(holder = holder.node, %error, "cannot pass a part of an image on to a worker");
+            "the leader could not read it there".to_owned()
+        });
         send(outbox, ToAsker::End(reason)).await;
+    }
+
+    /// What a member says about itself. A worker is what its certificate and its Node say; `None` if it has no Node.
+    fn checked(&self, holder: Holder, peer_role: &PeerRole) -> Option<Holder> {
+        let PeerRole::Worker(worker) = peer_role else {
+            return Some(holder);
+        };
+        let view = self.workers.view().ok()?;
+        let record = view.get(&format!("nodes//{}", worker.node))?;
+        let (_, _, contact) = decode_registered_node(&record.value)?;
+        owns_node_name(&view, worker).then_some(Holder {
+            node: contact.name,
+            address: contact.address,
+        })
     }
 }
 
@@ -186,17 +222,6 @@ async fn until_asker_leaves(inbox: &mut Inbox<FromAsker>, work: impl Future) -> 
         biased;
         has_kept = listening => has_kept,
         never = working => never,
-    }
-}
-
-/// A worker has the name in its certificate, so it cannot replace what another node has announced.
-fn checked(holder: Holder, peer_role: &PeerRole) -> Holder {
-    match peer_role {
-        PeerRole::Worker(worker) => Holder {
-            node: worker.node.clone(),
-            address: shortened(holder.address),
-        },
-        PeerRole::Member | PeerRole::Unauthenticated => holder,
     }
 }
 

@@ -15,12 +15,11 @@ const HOLDER_LIFETIME: Duration = Duration::from_secs(150);
 const READERS_MAX: usize = 4;
 /// A blob outlives one machine.
 const HOLDERS_MIN: usize = 2;
-/// One more node keeps the blob for this many members that ask, so that the sources multiply.
+/// One more node keeps the blob for this many members that ask, so that the sources multiply. Workers do not count,
+/// because all their bytes pass the leader anyway.
 const MEMBERS_PER_HOLDER: usize = 8;
 /// The most holders that are remembered, which bounds the memory that workers can take.
 const HOLDERS_MAX: usize = 256;
-/// All bytes for workers pass the leader. A worker behind this many, a few minutes' worth, uses the registry instead.
-const RELAYED_BYTES_MAX: u64 = 16 << 30;
 
 /// Identifies a request until [`Tracker::release`].
 pub(super) struct Ticket {
@@ -89,7 +88,8 @@ impl Tracker {
         if queue.is_empty() {
             self.queues.remove(blob);
         }
-        if has_kept && let Some(holding) = self.hear(asker.request.asker, now) {
+        if has_kept {
+            let holding = self.hear(asker.request.asker, now);
             if holding.blobs.len() == ANNOUNCED_BLOBS_MAX {
                 holding.blobs.pop_first();
             }
@@ -101,19 +101,18 @@ impl Tracker {
     /// Adds to what is known of a holder, because a blob that it has just kept may be missing from its list.
     pub fn announce(&mut self, holder: Holder, blobs: Vec<Digest>, now: Instant) {
         let blobs: BTreeSet<_> = blobs.into_iter().take(ANNOUNCED_BLOBS_MAX).collect();
-        if let Some(holding) = self.hear(holder, now) {
-            holding.blobs.extend(blobs.iter().cloned());
-            if holding.blobs.len() > ANNOUNCED_BLOBS_MAX {
-                holding.blobs.clone_from(&blobs);
-            }
+        let holding = self.hear(holder, now);
+        holding.blobs.extend(blobs.iter().cloned());
+        if holding.blobs.len() > ANNOUNCED_BLOBS_MAX {
+            holding.blobs.clone_from(&blobs);
         }
         for blob in &blobs {
             self.dispatch(blob, now);
         }
     }
 
-    /// The holding of a node that has just shown that it lives; `None` if there is no room for it.
-    fn hear(&mut self, holder: Holder, now: Instant) -> Option<&mut Holding> {
+    /// The holding of a node that has just shown that it lives. It may displace the one that was heard longest ago.
+    fn hear(&mut self, holder: Holder, now: Instant) -> &mut Holding {
         self.forget_silent_holders(now);
         let earlier = self.holdings.remove(&holder.node);
         let holding = Holding {
@@ -122,7 +121,12 @@ impl Tracker {
             heard_at: now,
         };
         let node = holding.holder.node.clone();
-        (self.holdings.len() < HOLDERS_MAX).then(|| self.holdings.entry(node).or_insert(holding))
+        if self.holdings.len() == HOLDERS_MAX {
+            let oldest = self.holdings.values().min_by_key(|it| it.heard_at);
+            let oldest = oldest.expect("there are holdings").holder.node.clone();
+            self.holdings.remove(&oldest);
+        }
+        self.holdings.entry(node).or_insert(holding)
     }
 
     fn forget_silent_holders(&mut self, now: Instant) {
@@ -165,13 +169,10 @@ impl Tracker {
                 }
             }
         }
-        let mut workers_ahead = 0_u64;
         for asker in queue {
             if matches!(asker.phase, Phase::Granted(_)) {
                 continue;
             }
-            let bytes_ahead = workers_ahead.saturating_mul(asker.request.size);
-            workers_ahead += u64::from(asker.is_worker);
             let grant = match readers.iter_mut().min_by_key(|(_, count)| *count) {
                 Some((holder, count)) if *count < READERS_MAX => {
                     *count += 1;
@@ -182,7 +183,6 @@ impl Tracker {
                         should_keep,
                     }
                 }
-                _ if asker.is_worker && bytes_ahead > RELAYED_BYTES_MAX => Grant::Registry,
                 None if !busy_registries.contains(&asker.request.registry) => {
                     busy_registries.insert(asker.request.registry.clone());
                     Grant::Registry
@@ -257,12 +257,19 @@ mod tests {
         assert_eq!(rush(3, false), (1, 2));
         assert_eq!(rush(20, false), (1, 4));
         assert_eq!(rush(100, false), (1, 14));
-        assert_eq!(rush(17, true), (1, 2));
+        assert_eq!(rush(100, true), (1, 2));
     }
 
     #[test]
-    fn workers_that_would_wait_long_for_the_leader_use_the_registry() {
-        assert_eq!(rush(30, true).0, 1 + 12);
+    fn a_new_holder_counts_also_if_there_are_too_many() {
+        let (mut tracker, now) = (Tracker::default(), Instant::now());
+        for n in 0..2 * HOLDERS_MAX {
+            tracker.announce(holder(&n.to_string()), vec![Digest::of(b"another")], now);
+        }
+        let [a, mut b] = ["a", "b"].map(|node| tracker.enqueue(request(node), false, now));
+        tracker.release(&a.0, true, now);
+        assert!(matches!(b.1.try_recv(), Ok(Grant::Neighbour { .. })));
+        assert_eq!(tracker.holdings.len(), HOLDERS_MAX);
     }
 
     #[test]
