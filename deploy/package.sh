@@ -58,11 +58,13 @@ publish() {
 mkdir "$out/archive"
 install -m 0755 "$program" "$out/archive/kagero"
 deploy/licenses.sh "$target" > "$out/archive/kagero-licenses.txt"
+mkdir "$out/archive/manual"
+cp -R deploy/README.md deploy/CHANGELOG.md deploy/docs deploy/manifests "$out/archive/manual/"
 if [ "$platform" != macos-arm64 ]; then
   install -m 0755 deploy/install.sh "$out/archive/"
   install -m 0644 deploy/kagero.service deploy/config.yaml "$out/archive/"
 fi
-# Only files: tar would give the mode and owner of an entry `.` to the folder in which the archive is unpacked.
+# Not the folder itself: tar would give the mode and owner of an entry `.` to the folder in which the archive is unpacked.
 (cd "$out/archive" && tar --owner 0 --group 0 -czf "../kagero-$version-$platform.tar.gz" -- ./*)
 if [ "$platform" = macos-arm64 ]; then
   publish
@@ -76,6 +78,7 @@ mkdir -p "$out/root/lib/systemd/system"
 sed 's|/usr/local/bin/kagero|/usr/bin/kagero|' deploy/kagero.service > "$out/root/lib/systemd/system/kagero.service"
 install -m 0600 deploy/config.yaml "$out/root/etc/kagero/config.yaml"
 install -D -m 0644 "$out/archive/kagero-licenses.txt" "$out/root/usr/share/doc/kagero/copyright"
+cp -R "$out/archive/manual" "$out/root/usr/share/doc/kagero/"
 cat > "$out/root/DEBIAN/control" <<END
 Package: kagero
 Version: $debian_version

@@ -1,6 +1,7 @@
 //! Checks the Markdown pages: their links lead somewhere, the index lists them, and none is too long to read.
 //! For each rule, a test shows that the rule finds a fault.
 
+mod commands;
 mod reference;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,8 @@ type Files = BTreeMap<String, String>;
 
 /// The folder of the operators' pages.
 const MANUAL: &str = "deploy/docs/";
+/// The same folder in the packages. Messages name pages by this path.
+const SHIPPED: &str = "manual/docs/";
 /// Each folder of pages, and the page that must link to all of them.
 const INDEXES: [(&str, &str); 2] = [(MANUAL, "deploy/README.md"), ("src/docs/", "src/README.md")];
 /// The limit for a page that is not generated.
@@ -149,11 +152,16 @@ fn missing_named_pages(files: &Files) -> Vec<String> {
     let ends_name = |c: char| !c.is_ascii_alphanumeric() && !"/-_.#".contains(c);
     let mut faults = Vec::new();
     for (path, text) in files {
-        for (folder, _) in INDEXES {
+        for folder in INDEXES
+            .map(|(folder, _)| folder)
+            .into_iter()
+            .chain([SHIPPED])
+        {
             for (offset, _) in text.match_indices(folder) {
                 let word = text[offset..].split(ends_name).next().unwrap();
                 let name = word.trim_end_matches('.');
-                let (target, anchor) = split_anchor(name);
+                let in_repository = name.replacen(SHIPPED, MANUAL, 1);
+                let (target, anchor) = split_anchor(&in_repository);
                 if let Some(reason) = target_fault(files, target, anchor) {
                     let line = line_at(text, offset);
                     faults.push(format!("{path}:{line}: {name}: {reason}"));
@@ -217,6 +225,27 @@ fn all_pages_that_code_and_configuration_name_exist() {
 #[test]
 fn the_indexes_list_all_pages() {
     assert_faults(&unlisted_pages(&tracked_files()), &[]);
+}
+
+#[test]
+fn each_command_runs_in_a_test_or_is_marked_as_untried() {
+    assert_faults(&commands::untested_commands(&tracked_files()), &[]);
+}
+
+#[test]
+fn commit_hashes_stand_on_one_page_of_the_manual() {
+    let is_hash = |word: &str| {
+        let has = |class: fn(&u8) -> bool| word.as_bytes().iter().any(class);
+        let is_hex = word.len() == 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_hex && has(u8::is_ascii_digit) && has(u8::is_ascii_lowercase)
+    };
+    let mut pages = tracked_files();
+    pages.retain(|path, text| {
+        let is_manual = is_page(path) && (path.starts_with("deploy/") || path == "README.md");
+        is_manual && text.split(|c: char| !c.is_alphanumeric()).any(is_hash)
+    });
+    let pages: Vec<_> = pages.into_keys().collect();
+    assert_eq!(pages, [format!("{MANUAL}guides/from-0.1.md")]);
 }
 
 #[test]
