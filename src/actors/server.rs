@@ -121,7 +121,7 @@ impl PeerPort {
         self,
         listener: Box<dyn Listener>,
         lender: OnLane<Lender>,
-        watchman: Option<Recipient<Question>>,
+        monitor: Option<Recipient<Question>>,
         blobs: BlobServer,
     ) {
         let depot = Rc::new(DepotServer::new(
@@ -138,7 +138,7 @@ impl PeerPort {
                 accept(
                     listener,
                     Rc::new(self),
-                    (depot, watchman, Rc::new(blobs)),
+                    (depot, monitor, Rc::new(blobs)),
                     leave_group,
                 ),
             );
@@ -180,7 +180,7 @@ impl PeerPort {
 async fn accept(
     mut listener: Box<dyn Listener>,
     port: Rc<PeerPort>,
-    (depot, watchman, blobs): (Rc<DepotServer>, Option<Recipient<Question>>, Rc<BlobServer>),
+    (depot, monitor, blobs): (Rc<DepotServer>, Option<Recipient<Question>>, Rc<BlobServer>),
     leave_group: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -196,7 +196,7 @@ async fn accept(
                     continue;
                 }
                 let (port, budget) = (port.clone(), port.budget.clone());
-                let (depot, watchman, blobs) = (depot.clone(), watchman.clone(), blobs.clone());
+                let (depot, monitor, blobs) = (depot.clone(), monitor.clone(), blobs.clone());
                 let leave_group = leave_group.clone();
                 let is_unauthenticated = peer_role == PeerRole::Unauthenticated;
                 let is_member = peer_role == PeerRole::Member;
@@ -206,7 +206,7 @@ async fn accept(
                             depot.serve(stream, peer_role, node).await;
                         }
                         Ok(Accepted::Inquiry(stream, question)) => {
-                            inquiry::serve(stream, &peer_role, question, watchman).await;
+                            inquiry::serve(stream, &peer_role, question, monitor).await;
                         }
                         Ok(Accepted::Blobs(stream, request)) => {
                             blobs.serve(stream, &peer_role, request).await;

@@ -88,7 +88,7 @@ pub(crate) struct Server {
 #[derive(Clone, Default)]
 pub struct Extras {
     /// Gets the list of problems; `None` if the node keeps none.
-    pub watchman: Option<Recipient<AskLeader>>,
+    pub monitor: Option<Recipient<AskLeader>>,
     /// The setting `image-quota`.
     pub image_bytes_max: Option<u64>,
     /// With it, the node stores its program as an image on request.

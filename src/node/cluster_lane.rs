@@ -28,7 +28,7 @@ pub(super) async fn start(
     wiring: Wiring,
     ends: Ends,
     options: &Options,
-    (router, lender, watchman): (PeerRouter, Lender, Option<Recipient<Question>>),
+    (router, lender, monitor): (PeerRouter, Lender, Option<Recipient<Question>>),
     blob_cache: Option<BlobCache>,
 ) -> Result<(), StartError> {
     let (config, history) = (options.consensus.clone(), options.history);
@@ -76,7 +76,7 @@ pub(super) async fn start(
             router,
         };
         let blobs = BlobServer::new(blob_cache, port.workers.clone(), port.budget.clone());
-        kagero_env::task::spawn(port.serve_all(listener, lender, watchman, blobs));
+        kagero_env::task::spawn(port.serve_all(listener, lender, monitor, blobs));
         Ok(())
     });
     started.await

@@ -425,11 +425,11 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
             it,
         )
     };
-    let watchman = parts.watching.map(watch).transpose()?;
+    let monitor = parts.watching.map(watch).transpose()?;
     let moving = parts.addresses.as_ref().map(|it| it.settings.api.clone());
     let moving = moving.unwrap_or_default();
     let extras = kagero_http::Extras {
-        watchman: watchman.clone().map(Addr::recipient),
+        monitor: monitor.clone().map(Addr::recipient),
         image_bytes_max: settings.image_quota,
         program: parts.program,
     };
@@ -442,7 +442,7 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
         let port = api_address.port();
         actors.keep_addresses(&env, &options, addresses, warnings.clone(), port)
     });
-    let services = (router, lender, watchman.map(Addr::recipient));
+    let services = (router, lender, monitor.map(Addr::recipient));
     cluster_lane::start(
         peer_port,
         wiring.clone(),

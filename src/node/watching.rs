@@ -1,4 +1,4 @@
-//! Starts the watchman, which keeps the list of problems while this node leads.
+//! Starts the monitor, which keeps the list of problems while this node leads.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,7 +7,7 @@ use actix::prelude::*;
 use kagero_env::Env;
 use kagero_env::devices::Devices;
 use kagero_leader::informer::GetCache;
-use kagero_leader::watchman::{self, Receivers, Watchman};
+use kagero_leader::monitor::{self, Monitor, Receivers};
 use kagero_machine::ingress;
 use kagero_machine::worker::agent::space::MeasureSpace;
 use kagero_records::vitals::{IngressTrouble, Vitals};
@@ -35,13 +35,13 @@ pub(super) fn start(
         Option<watch::Receiver<Vec<IngressTrouble>>>,
     ),
     watching: Watching,
-) -> prometheus::Result<Addr<Watchman>> {
+) -> prometheus::Result<Addr<Monitor>> {
     let (agent, disk) = (
         actors.agent.clone(),
         actors.keeper.as_ref().map(|it| it.disk.clone()),
     );
     let orders_certificates = options.ingress.as_ref().is_some_and(|it| it.acme.is_some());
-    let vitals: watchman::MeasureVitals = Box::new(move || {
+    let vitals: monitor::MeasureVitals = Box::new(move || {
         let mut ingresses = ingress.troubles();
         ingresses.extend(blocked_sites.iter().flat_map(|it| it.borrow().clone()));
         let known = Vitals {
@@ -68,14 +68,14 @@ pub(super) fn start(
             }
         })
     });
-    let deps = watchman::Dependencies {
+    let deps = monitor::Dependencies {
         node: options.name.clone(),
         cluster_view: actors.cluster_view.clone(),
         informer,
         cluster: actors.store_service.clone().recipient(),
         machines: actors.machines.clone().recipient(),
         vitals,
-        settings: watchman::settings::report(
+        settings: monitor::settings::report(
             &actors.wiring.settings,
             env.network.is_worker(),
             env.clock.wall_time(),
@@ -87,5 +87,5 @@ pub(super) fn start(
         clock: env.clock.clone(),
         workers: env.workers.for_flow("system:kagero:problems"),
     };
-    Ok(Watchman::new(deps, &actors.wiring.registry)?.start())
+    Ok(Monitor::new(deps, &actors.wiring.registry)?.start())
 }

@@ -19,7 +19,7 @@ use kagero_env::sealed::SealedObjects;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_epochs::membership::certificate::CertificateRenewer;
 use kagero_leader::manifests::follow::Repository;
-use kagero_leader::watchman::{Notify, Receivers};
+use kagero_leader::monitor::{Notify, Receivers};
 use kagero_machine::addresses::AddressOptions;
 use kagero_node::{self as node, Options};
 use kagero_problems::telling::Format;

@@ -13,6 +13,7 @@ pub mod informer;
 pub mod last_words;
 pub mod machines;
 pub mod manifests;
+pub mod monitor;
 mod node_status;
 pub mod outside_metrics;
 pub mod relay;
@@ -22,4 +23,3 @@ pub mod state_alarm;
 #[cfg(test)]
 mod test_leader;
 mod usage;
-pub mod watchman;

@@ -16,7 +16,7 @@ use kagero_env::storage_drivers::DriverSockets;
 use kagero_env::worker_threads;
 use kagero_epochs::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
-use kagero_leader::watchman::Receivers;
+use kagero_leader::monitor::Receivers;
 use kagero_machine::dns_command::DnsCommand;
 use kagero_machine::ingress::Spool;
 use kagero_node::{self as node};

@@ -58,12 +58,12 @@ async fn ask_leader(
     context: &Context,
     question: Question,
 ) -> Result<Bytes, Status> {
-    let watchman = context
+    let monitor = context
         .extras
-        .watchman
+        .monitor
         .as_ref()
         .ok_or_else(|| Status::unknown_path(request.path()))?;
     // A leader that has lost its majority may not know that yet.
     drop(context.view(Consistency::Linearizable).await?);
-    ask(watchman, AskLeader(question)).await?
+    ask(monitor, AskLeader(question)).await?
 }

@@ -10,7 +10,7 @@ use kagero_cluster::replica::StoreHandle;
 use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::receiver::{Call, Receiver, Undelivered};
 use kagero_env::testing::network::TestNet;
-use kagero_leader::watchman::{Notify, Receivers};
+use kagero_leader::monitor::{Notify, Receivers};
 use kagero_problems::telling::Format;
 use kagero_records::problems::{Overview, PATH, TRIAL_PATH};
 use serde_json::{Value, json};

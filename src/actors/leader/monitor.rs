@@ -1,14 +1,14 @@
-//! [`Watchman`] keeps the list of problems while this node leads, and answers the questions about it.
+//! [`Monitor`] keeps the list of problems while this node leads, and answers the questions about it.
 //!
 //! The list is in the leader's memory alone, so it causes no write, and is there while the state is full. The other
 //! members ask the leader for it. The decisions are in `kagero_problems`. Each round also reviews the nodes' [`settings`].
 
 mod gathering;
 mod notifying;
+mod outage_log;
 mod polling;
 pub mod settings;
 mod tenants;
-mod witness;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -43,9 +43,9 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::notifying::Notifier;
+use self::outage_log::OutageLog;
 use self::polling::Polls;
 use self::settings::Saver;
-use self::witness::Witness;
 use crate::informer::GetCache;
 use crate::machines::DescribeFleet;
 
@@ -62,7 +62,7 @@ const ASK_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Measures this node.
 pub type MeasureVitals = Box<dyn Fn() -> LocalBoxFuture<'static, Vitals>>;
 
-/// What the watchman needs from its node.
+/// What the monitor needs from its node.
 pub struct Dependencies {
     /// This node's name.
     pub node: String,
@@ -93,14 +93,14 @@ pub struct Dependencies {
 }
 
 /// The actor. It runs on every node.
-pub struct Watchman(Rc<Post>);
+pub struct Monitor(Rc<Post>);
 
 struct Post {
     deps: Dependencies,
     problem_counts: IntGaugeVec,
     tenant_health: tenants::TenantHealth,
     shift: RefCell<Option<Rc<Shift>>>,
-    witness: Witness,
+    outage_log: OutageLog,
 }
 
 /// What belongs to one term as the leader.
@@ -130,7 +130,7 @@ struct Round {
     judgement: Arc<Judgement>,
 }
 
-impl Watchman {
+impl Monitor {
     /// Fails if the registry has the metric already.
     pub fn new(deps: Dependencies, registry: &Registry) -> prometheus::Result<Self> {
         let help =
@@ -142,12 +142,12 @@ impl Watchman {
             problem_counts,
             tenant_health: tenants::TenantHealth::new(registry)?,
             shift: RefCell::default(),
-            witness: Witness::default(),
+            outage_log: OutageLog::default(),
         })))
     }
 }
 
-impl Actor for Watchman {
+impl Actor for Monitor {
     type Context = Context<Self>;
 
     fn started(&mut self, _: &mut Self::Context) {
@@ -155,7 +155,7 @@ impl Actor for Watchman {
     }
 }
 
-impl Handler<Question> for Watchman {
+impl Handler<Question> for Monitor {
     type Result = ResponseFuture<Result<Bytes, Status>>;
 
     fn handle(&mut self, question: Question, _: &mut Self::Context) -> Self::Result {
@@ -164,7 +164,7 @@ impl Handler<Question> for Watchman {
     }
 }
 
-impl Handler<AskLeader> for Watchman {
+impl Handler<AskLeader> for Monitor {
     type Result = ResponseFuture<Result<Bytes, Status>>;
 
     fn handle(&mut self, AskLeader(question): AskLeader, _: &mut Self::Context) -> Self::Result {
@@ -207,7 +207,7 @@ impl Post {
         shift.clone()
     }
 
-    /// Tells the witness if this node knows a leader, and returns what it remembers. Only messages need that.
+    /// Tells the outage log if this node knows a leader, and returns what it remembers. Only messages need that.
     fn look_for_leader(&self) -> Option<Leaderless> {
         let deps = &self.deps;
         deps.receivers.notify.as_ref()?;
@@ -216,7 +216,7 @@ impl Post {
             soft.leader.map(|_| (soft.cluster.epoch, soft.term))
         })??;
         let (now, time) = (deps.clock.now(), deps.clock.wall_time());
-        Some(self.witness.see(leader, now, time))
+        Some(self.outage_log.see(leader, now, time))
     }
 
     async fn keep_watch(self: Rc<Self>) {

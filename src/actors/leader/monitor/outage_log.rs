@@ -1,4 +1,4 @@
-//! [`Witness`] remembers when this node last went without a leader for long. The next leader asks for that.
+//! [`OutageLog`] remembers when this node last went without a leader for long. The next leader asks for that.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use kagero_records::vitals::Leaderless;
 
 /// It is told of each look at the cluster, so it also notices a time in which its process was frozen.
 #[derive(Default)]
-pub(super) struct Witness(RefCell<Option<Memory>>);
+pub(super) struct OutageLog(RefCell<Option<Memory>>);
 
 struct Memory {
     /// The epoch and the term of the last leader.
@@ -20,7 +20,7 @@ struct Memory {
     last: Leaderless,
 }
 
-impl Witness {
+impl OutageLog {
     /// Notes that this node knows the leader of this epoch and term.
     pub(super) fn see(&self, leader: (u64, Term), now: Duration, time: Timestamp) -> Leaderless {
         let span = |from, id| Leaderless {
@@ -59,10 +59,10 @@ mod tests {
 
     #[test]
     fn only_a_long_time_without_a_leader_replaces_the_last() {
-        let witness = Witness::default();
+        let outage_log = OutageLog::default();
         let see = |leader, second: u32| {
             let time = Timestamp::from_second(second.into()).unwrap();
-            let seen = witness.see(leader, Duration::from_secs(second.into()), time);
+            let seen = outage_log.see(leader, Duration::from_secs(second.into()), time);
             let from = seen.from.map(Timestamp::as_second);
             (from, seen.until.as_second(), seen.id)
         };
