@@ -1,7 +1,7 @@
 //! The cluster's only judgement of its health. No I/O.
 //!
 //! `checks` compare what is wanted with what is there, and give *findings*. A [`Judge`] remembers since when each has
-//! lasted, puts effects under their cause, and so makes the list. [`telling`] decides which messages the list is worth.
+//! lasted, puts effects under their cause, and so makes the list. [`notify`] decides which messages the list is worth.
 
 mod checks;
 mod evidence;
@@ -9,9 +9,9 @@ mod facts;
 mod finding;
 mod groups;
 mod judge;
+pub mod notify;
 mod past;
 mod silence;
-pub mod telling;
 #[cfg(test)]
 mod tests;
 mod turns;

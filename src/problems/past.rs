@@ -21,7 +21,7 @@ pub const OUTAGE_MIN: SignedDuration = SignedDuration::from_secs(30);
 const AGE_MAX: SignedDuration = minutes(60);
 /// After this time, the nodes that could contradict a witness of an outage may have restarted.
 const WITNESS_AGE_MAX: SignedDuration = minutes(2);
-/// With the epochs, they are fewer than the ids that the teller remembers.
+/// With the epochs, they are fewer than the ids that the notifier remembers.
 const FAILOVERS_MAX: usize = 64;
 
 /// An epoch that has begun with a restore or a recovery.

@@ -22,7 +22,7 @@ use kagero_leader::manifests::follow::Repository;
 use kagero_leader::monitor::{Notify, Receivers};
 use kagero_machine::addresses::AddressOptions;
 use kagero_node::{self as node, Options};
-use kagero_problems::telling::Format;
+use kagero_problems::notify::Format;
 use serde_json::Value;
 use tokio::sync::oneshot;
 

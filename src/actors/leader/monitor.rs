@@ -42,7 +42,7 @@ use serde::Serialize;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use self::notifying::Notifier;
+use self::notifying::Sender;
 use self::outage_log::OutageLog;
 use self::polling::Polls;
 use self::settings::Saver;
@@ -108,7 +108,7 @@ struct Shift {
     term: (ClusterId, Term),
     /// Held during a round.
     state: Mutex<ShiftState>,
-    notifier: Notifier,
+    sender: Sender,
     saver: Saver,
     /// Whether the last round has made a list.
     is_judging: Cell<bool>,
@@ -198,7 +198,7 @@ impl Post {
                 Rc::new(Shift {
                     term,
                     state: Mutex::default(),
-                    notifier: Notifier::new(&self.deps, term.0, &state.view),
+                    sender: Sender::new(&self.deps, term.0, &state.view),
                     saver: Saver::default(),
                     is_judging: Cell::new(false),
                 })
@@ -237,7 +237,7 @@ impl Post {
                 tracing::warn!(%status, "cannot make the list of problems");
             }
             match result {
-                Ok(_) => shift.notifier.beat(),
+                Ok(_) => shift.sender.beat(),
                 Err(_) => self.problem_counts.reset(),
             }
         }
@@ -264,7 +264,7 @@ impl Post {
         let has_news = state.polls.refresh(self, &cache, is_asked).await;
         let (revision, secret) = (cache.revision(), self.deps.network.secret());
         let holds = |last: &&Round| {
-            let is_idle = last.judgement.open.is_empty() && !shift.notifier.is_busy();
+            let is_idle = last.judgement.open.is_empty() && !shift.sender.is_busy();
             is_idle
                 && !has_news
                 && !is_asked
@@ -278,7 +278,7 @@ impl Post {
         let mut facts = gathering::facts(&self.deps, cache).await?;
         self.tenant_health.follow(&facts.view);
         facts.nodes = state.polls.answers();
-        shift.notifier.add_to(&mut facts);
+        shift.sender.add_to(&mut facts);
         let mut judge = std::mem::take(&mut state.judge);
         let (reviews, sealing) = (self.deps.settings.is_some(), secret.clone());
         facts.skipped_checks = std::mem::take(&mut state.skipped_checks);
@@ -317,9 +317,9 @@ impl Post {
                 .set(count as i64);
         }
         for event in past.into_iter().flatten() {
-            shift.notifier.recount(event);
+            shift.sender.recount(event);
         }
-        shift.notifier.follow(&judgement, state.polls.is_complete());
+        shift.sender.follow(&judgement, state.polls.is_complete());
         state.last = Some(Round {
             at: Instant::now(),
             revision,
@@ -355,9 +355,7 @@ impl Post {
         let answering = spawn(async move {
             let judgement = self.round(&shift, true).await?;
             Ok(match inquiry {
-                Inquiry::Trial => {
-                    to_json(&shift.notifier.try_out(&self.deps.node, &judgement).await)
-                }
+                Inquiry::Trial => to_json(&shift.sender.try_out(&self.deps.node, &judgement).await),
                 _ => self.list(judgement, reader).await?,
             })
         });

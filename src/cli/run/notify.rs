@@ -6,7 +6,7 @@ use std::rc::Rc;
 use kagero_client::text_file;
 use kagero_env::receiver::{HttpReceiver, Receiver};
 use kagero_leader::monitor::{Notify, Receivers};
-use kagero_problems::telling::Format;
+use kagero_problems::notify::Format;
 use kagero_settings::choices::NotifyChoice;
 use kagero_settings::values::SecretUrl;
 

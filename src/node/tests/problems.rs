@@ -11,7 +11,7 @@ use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_env::receiver::{Call, Receiver, Undelivered};
 use kagero_env::testing::network::TestNet;
 use kagero_leader::monitor::{Notify, Receivers};
-use kagero_problems::telling::Format;
+use kagero_problems::notify::Format;
 use kagero_records::problems::{Overview, PATH, TRIAL_PATH};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};

@@ -8,7 +8,7 @@ use kagero_resource::world::template;
 use serde_json::{Value, json};
 
 use super::{Lab, assert_has};
-use crate::telling::{Record, Teller};
+use crate::notify::{Notifier, Record};
 
 const REASON: &str = "ReplicasOnOneMachine";
 
@@ -33,11 +33,11 @@ fn spread(lab: &mut Lab) {
 }
 
 /// Returns how many messages so many minutes bring.
-fn messages(lab: &mut Lab, teller: &mut Teller, minutes: u64) -> usize {
+fn messages(lab: &mut Lab, notifier: &mut Notifier, minutes: u64) -> usize {
     let mut count = 0;
     for _ in 0..=minutes {
-        if let Some(message) = teller.follow(&lab.judge(), true) {
-            teller.on_delivered(&message, lab.world.now);
+        if let Some(message) = notifier.follow(&lab.judge(), true) {
+            notifier.on_delivered(&message, lab.world.now);
             count += 1;
         }
         lab.world.advance_clock(Duration::from_secs(60));
@@ -82,7 +82,7 @@ fn it_is_no_problem_without_another_machine_for_the_pods() {
 #[test]
 fn an_eviction_sends_no_message_unless_the_pods_stay_together_after_it() {
     let (mut lab, delay) = (plain(), SignedDuration::from_mins(2));
-    let mut teller = Teller::new(delay, Record::default());
+    let mut notifier = Notifier::new(delay, Record::default());
     let notice = TerminationNotice {
         incarnation: "1".into(),
         since: lab.world.now,
@@ -90,23 +90,23 @@ fn an_eviction_sends_no_message_unless_the_pods_stay_together_after_it() {
     };
     lab.annotate("nodes//n2", TERMINATION_NOTICE, notice.encode().into());
     lab.set_conditions("n2", &[("Ready", "Unknown")]);
-    assert_eq!(messages(&mut lab, &mut teller, 45), 0);
+    assert_eq!(messages(&mut lab, &mut notifier, 45), 0);
     let pending = lab.after(0).pending;
     assert!(pending.iter().any(|it| it.reason == REASON), "{pending:?}");
     lab.annotate("nodes//n2", TERMINATION_NOTICE, Value::Null);
     lab.set_conditions("n2", &[("Ready", "True")]);
-    assert_eq!(messages(&mut lab, &mut teller, 8), 0);
-    assert_eq!(messages(&mut lab, &mut teller, 5), 1);
+    assert_eq!(messages(&mut lab, &mut notifier, 8), 0);
+    assert_eq!(messages(&mut lab, &mut notifier, 5), 1);
 }
 
 #[test]
 fn a_dead_machine_is_told_as_back_while_the_pods_are_still_together() {
     let (mut lab, delay) = (plain(), SignedDuration::from_mins(2));
-    let mut teller = Teller::new(delay, Record::default());
+    let mut notifier = Notifier::new(delay, Record::default());
     lab.set_conditions("n2", &[("Ready", "Unknown")]);
     lab.expect(0, &["NodeDown", REASON]);
-    assert_eq!(messages(&mut lab, &mut teller, 30), 1);
+    assert_eq!(messages(&mut lab, &mut notifier, 30), 1);
     lab.set_conditions("n2", &[("Ready", "True")]);
-    assert_eq!(messages(&mut lab, &mut teller, 3), 1);
-    assert!(teller.ids().is_empty());
+    assert_eq!(messages(&mut lab, &mut notifier, 3), 1);
+    assert!(notifier.ids().is_empty());
 }

@@ -20,7 +20,7 @@ use super::polling::contact_of;
 use crate::machines::DescribeFleet;
 use crate::session::SILENCE_NOT_READY_MS;
 
-/// All but the nodes' answers, the notifier's part, and what [`add_from_state`] adds.
+/// All but the nodes' answers, the sender's part, and what [`add_from_state`] adds.
 pub(super) async fn facts(deps: &Dependencies, cache: Cache) -> Result<Facts, Status> {
     let status = deps
         .cluster

@@ -1,4 +1,4 @@
-//! [`Notifier`] delivers the messages and the heartbeats of one leader. Each call is a task of its own, so a receiver that
+//! [`Sender`] delivers the messages and the heartbeats of one leader. Each call is a task of its own, so a receiver that
 //! hangs delays nothing else.
 
 use std::cell::{Cell, RefCell};
@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kagero_env::clock::Clock;
 use kagero_env::receiver::{Call, Receiver, Undelivered};
 use kagero_env::task::spawn;
-use kagero_problems::telling::{Format, Message, Post, Record, Teller};
+use kagero_problems::notify::{Format, Message, Notifier, Post, Record};
 use kagero_problems::{Facts, Judgement};
 use kagero_protocol::messages::Submit;
 use kagero_raft::ClusterId;
@@ -54,7 +54,7 @@ pub struct Notify {
     pub delay: SignedDuration,
 }
 
-pub(super) struct Notifier {
+pub(super) struct Sender {
     messages: Option<Rc<Messages>>,
     heartbeats: Option<Rc<Heartbeats>>,
 }
@@ -62,7 +62,7 @@ pub(super) struct Notifier {
 struct Messages {
     notify: Notify,
     cluster: String,
-    teller: RefCell<Teller>,
+    notifier: RefCell<Notifier>,
     /// What the state has.
     stored: RefCell<Record>,
     is_sending: Cell<bool>,
@@ -77,14 +77,14 @@ struct Heartbeats {
     failure: RefCell<Option<String>>,
 }
 
-impl Notifier {
+impl Sender {
     /// Goes on from what earlier leaders have written into `view`.
     pub(super) fn new(deps: &Dependencies, cluster: ClusterId, view: &View) -> Self {
         let messages = deps.receivers.notify.clone().map(|notify| {
             // A record that somebody has damaged is lost, and the problems are told again.
             let record = read_record(view).unwrap_or_default();
             Rc::new(Messages {
-                teller: RefCell::new(Teller::new(notify.delay, record.clone())),
+                notifier: RefCell::new(Notifier::new(notify.delay, record.clone())),
                 notify,
                 cluster: format!("{:016x}", cluster.id),
                 stored: RefCell::new(record),
@@ -110,7 +110,7 @@ impl Notifier {
     pub(super) fn add_to(&self, facts: &mut Facts) {
         if let Some(messages) = &self.messages {
             facts.notify_failure.clone_from(&messages.failure.borrow());
-            facts.told = messages.teller.borrow().ids();
+            facts.told = messages.notifier.borrow().ids();
         }
         facts.heartbeat_failure = self
             .heartbeats
@@ -128,7 +128,7 @@ impl Notifier {
     /// Has a past event told once, with the next round.
     pub(super) fn recount(&self, event: Problem) {
         if let Some(messages) = &self.messages {
-            messages.teller.borrow_mut().recount(event);
+            messages.notifier.borrow_mut().recount(event);
         }
     }
 
@@ -136,7 +136,10 @@ impl Notifier {
         let Some(messages) = &self.messages else {
             return;
         };
-        let message = messages.teller.borrow_mut().follow(judgement, is_complete);
+        let message = messages
+            .notifier
+            .borrow_mut()
+            .follow(judgement, is_complete);
         if (message.is_some() || messages.is_unstored()) && !messages.is_sending.replace(true) {
             spawn(messages.clone().tell(message));
         }
@@ -212,7 +215,7 @@ impl Heartbeats {
 
 impl Messages {
     fn is_unstored(&self) -> bool {
-        *self.teller.borrow().record() != *self.stored.borrow()
+        *self.notifier.borrow().record() != *self.stored.borrow()
     }
 
     async fn send(&self, message: &Message) -> Result<(), Undelivered> {
@@ -239,14 +242,14 @@ impl Messages {
     async fn tell(self: Rc<Self>, message: Option<Message>) {
         if let Some(message) = message {
             let result = self.send(&message).await;
-            let (mut teller, now) = (self.teller.borrow_mut(), self.clock.wall_time());
+            let (mut notifier, now) = (self.notifier.borrow_mut(), self.clock.wall_time());
             match result {
-                Ok(()) => teller.on_delivered(&message, now),
-                Err(failure) => teller.on_failed(failure.retry_after, now),
+                Ok(()) => notifier.on_delivered(&message, now),
+                Err(failure) => notifier.on_failed(failure.retry_after, now),
             }
         }
         if self.is_unstored() {
-            let record = self.teller.borrow().record().clone();
+            let record = self.notifier.borrow().record().clone();
             match self.store(&record).await {
                 Ok(()) => *self.stored.borrow_mut() = record,
                 Err(status) => {

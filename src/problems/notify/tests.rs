@@ -11,7 +11,7 @@ use kagero_records::vitals::Vitals;
 use kagero_resource::cache::nodes::TERMINATION_NOTICE;
 use serde_json::{Value, json};
 
-use super::{Format, Message, Record, Teller};
+use super::{Format, Message, Notifier, Record};
 use crate::tests::machines::evict;
 use crate::tests::sites::{SERVICE, shop};
 use crate::tests::{Lab, assert_has};
@@ -20,7 +20,7 @@ const DELAY: SignedDuration = SignedDuration::from_mins(2);
 
 struct Phone {
     lab: Lab,
-    teller: Teller,
+    notifier: Notifier,
     /// The `Retry-After` of a receiver that refuses.
     refusal: Option<Duration>,
 }
@@ -29,7 +29,7 @@ impl Phone {
     fn new() -> Self {
         Self {
             lab: shop(),
-            teller: Teller::new(DELAY, Record::default()),
+            notifier: Notifier::new(DELAY, Record::default()),
             refusal: None,
         }
     }
@@ -40,11 +40,11 @@ impl Phone {
         for _ in 0..minutes * 4 {
             self.lab.world.advance_clock(Duration::from_secs(15));
             let now = self.lab.world.now;
-            self.lab.facts.told = self.teller.ids();
-            if let Some(message) = self.teller.follow(&self.lab.judge(), true) {
+            self.lab.facts.told = self.notifier.ids();
+            if let Some(message) = self.notifier.follow(&self.lab.judge(), true) {
                 match self.refusal {
-                    None => self.teller.on_delivered(&message, now),
-                    wait => self.teller.on_failed(wait, now),
+                    None => self.notifier.on_delivered(&message, now),
+                    wait => self.notifier.on_failed(wait, now),
                 }
                 sent.push(message);
             }
@@ -66,8 +66,8 @@ impl Phone {
     }
 
     fn elect(&mut self) {
-        let record = serde_json::from_str(&json!(self.teller.record()).to_string()).unwrap();
-        self.teller = Teller::new(DELAY, record);
+        let record = serde_json::from_str(&json!(self.notifier.record()).to_string()).unwrap();
+        self.notifier = Notifier::new(DELAY, record);
     }
 }
 
@@ -95,7 +95,7 @@ fn one_message_when_it_has_lasted_and_one_when_it_ends_whoever_leads() {
     for _ in 0..2 {
         phone.lab.after(2);
         assert_eq!(
-            phone.teller.follow(&phone.lab.judge(), false),
+            phone.notifier.follow(&phone.lab.judge(), false),
             None,
             "not all nodes were asked"
         );

@@ -6,7 +6,7 @@ use kagero_records::problems::{Object, Overview, Problem, Severity, Site};
 use serde_json::{Value, json};
 
 use super::DELAY;
-use crate::telling::{Format, Message, Record, Teller, Told};
+use crate::notify::{Format, Message, Notifier, Record, Told};
 use crate::tests::assert_has;
 use crate::visible::{Right, restrict};
 use crate::{Judgement, cut};
@@ -53,7 +53,7 @@ fn count_in(problems: &[Problem], namespace: &str) -> usize {
 }
 
 struct Pager {
-    teller: Teller,
+    notifier: Notifier,
     problems: Vec<Problem>,
     now: Timestamp,
 }
@@ -61,7 +61,7 @@ struct Pager {
 impl Pager {
     fn new(problems: Vec<Problem>) -> Self {
         Self {
-            teller: Teller::new(DELAY, Record::default()),
+            notifier: Notifier::new(DELAY, Record::default()),
             problems,
             now: Timestamp::UNIX_EPOCH,
         }
@@ -79,9 +79,9 @@ impl Pager {
         for step in [SignedDuration::ZERO, DELAY] {
             self.now += step;
             judgement.overview.time = self.now;
-            message = self.teller.follow(&judgement, true);
+            message = self.notifier.follow(&judgement, true);
         }
-        message.inspect(|it| self.teller.on_delivered(it, self.now))
+        message.inspect(|it| self.notifier.on_delivered(it, self.now))
     }
 
     fn add(&mut self, problem: Problem) -> Option<Message> {
@@ -91,8 +91,8 @@ impl Pager {
 
     /// Returns the record's size.
     fn elect(&mut self) -> usize {
-        let record = json!(self.teller.record()).to_string();
-        self.teller = Teller::new(DELAY, serde_json::from_str(&record).unwrap());
+        let record = json!(self.notifier.record()).to_string();
+        self.notifier = Notifier::new(DELAY, serde_json::from_str(&record).unwrap());
         record.len()
     }
 }
@@ -194,9 +194,9 @@ fn the_record_of_c41cf81e_is_read_and_written() {
         "reason": "SiteDown", "severity": "critical", "since": "1970-01-01T00:00:00Z", "summary": "shop-0 is down"});
     let record = json!({"told": [told], "sent": vec!["1970-01-01T00:00:00Z"; 10]});
     let mut pager = Pager::new(flood("shop", 2, Critical));
-    pager.teller = Teller::new(DELAY, serde_json::from_value(record).unwrap());
+    pager.notifier = Notifier::new(DELAY, serde_json::from_value(record).unwrap());
     assert_eq!(pager.next().unwrap().began, pager.problems[1..]);
-    let written = json!(pager.teller.record());
+    let written = json!(pager.notifier.record());
     assert_eq!(written["told"][0], told);
     assert_eq!(written["sent"][10], "1970-01-01T00:02:00Z");
 }
@@ -222,7 +222,7 @@ fn a_past_event_is_told_once_also_by_the_next_leader() {
     let mut pager = Pager::new(Vec::new());
     let recount = |pager: &mut Pager| {
         for event in flood("shop", 300, Critical) {
-            pager.teller.recount(event);
+            pager.notifier.recount(event);
         }
     };
     recount(&mut pager);
@@ -233,7 +233,7 @@ fn a_past_event_is_told_once_also_by_the_next_leader() {
     pager.elect();
     recount(&mut pager);
     assert_eq!(pager.next(), None);
-    assert!(pager.teller.record().is_settled());
+    assert!(pager.notifier.record().is_settled());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! [`Teller`] decides which messages the list of problems is worth, and when to send them.
+//! [`Notifier`] decides which messages the list of problems is worth, and when to send them.
 //!
 //! Only past events wait in a queue. The rest of a message is made from the list as it is, and from what was told before.
 //! So a receiver that is down gets one message when it is back.
@@ -159,8 +159,8 @@ fn claims<'a>(
     all.filter(|claim| seen.insert(*claim)).collect()
 }
 
-/// One leader's part of telling. Invariant: a problem counts as told only after a delivery.
-pub struct Teller {
+/// One leader's part of notifying. Invariant: a problem counts as told only after a delivery.
+pub struct Notifier {
     delay: SignedDuration,
     record: Record,
     /// Told problems that the record has no room for. The next leader tells them again.
@@ -180,7 +180,7 @@ struct Listed {
     may_heal: bool,
 }
 
-impl Teller {
+impl Notifier {
     /// A problem is told when it has been on the list for `delay`.
     pub fn new(delay: SignedDuration, record: Record) -> Self {
         Self {
