@@ -70,7 +70,7 @@ pub fn of(config_map: &Value) -> serde_json::Result<BTreeMap<String, Marker>> {
         .collect()
 }
 
-/// The keeper reports a ConfigMap that cannot be read.
+/// The tenant controller reports a ConfigMap that cannot be read.
 fn deleted_in(stored: &[u8]) -> impl Iterator<Item = Marker> + use<> {
     let markers = serde_json::from_slice(stored).and_then(|it| of(&it));
     let markers = markers.unwrap_or_default().into_values();

@@ -1,19 +1,19 @@
 //! `kagero tenant`: gives each tenant a cluster whose control plane runs in pods of another cluster, the *host*.
 //!
-//! A command turns its `options` into a Tenant's spec, and places an `order`. On the host's leader, the `keeper` does the
+//! A command turns its `options` into a Tenant's spec, and places an `order`. On the host's leader, the `controller` does the
 //! rest: it has the spec `resolve`d into a `record` and a `plan`, and applies the `template` and the `network`. `rollout`,
 //! `turns`, `fit` and `health` are its pure decisions. `src/docs/tenants.md` says why a change is safe.
 //! What is `kept` of a deleted tenant lets `restore` bring it back.
 
 mod add_ons;
 mod address;
+mod controller;
 mod create;
 mod credentials;
 mod delete;
 mod fit;
 mod health;
 mod host;
-mod keeper;
 mod kept;
 mod list;
 mod network;
@@ -45,7 +45,7 @@ use kagero_io::entropy::Entropy;
 use kagero_io::network::Network;
 use serde_json::{Map, Value};
 
-pub use self::keeper::Keeper;
+pub use self::controller::Controller;
 
 /// How long one step of a change may take.
 const TIMEOUT_SECONDS_DEFAULT: u32 = 120;
@@ -63,7 +63,7 @@ pub const EXAMPLES: &str = "Examples:
   kagero tenant delete ci --forget
   kagero tenant restore shop                     after a deletion by mistake";
 
-/// What the commands and the keeper need of the program that runs them. The simulation has its own clock, random numbers
+/// What the commands and the controller need of the program that runs them. The simulation has its own clock, random numbers
 /// and network.
 pub trait Program {
     /// The program as an image.
@@ -71,17 +71,17 @@ pub trait Program {
     /// Checks the content of a member's configuration file.
     fn check_settings(&self, settings: &Map<String, Value>) -> Result<(), String>;
 
-    /// The keeper's time.
+    /// The controller's time.
     fn wall_time(&self) -> Timestamp {
         SystemClock::new().wall_time()
     }
 
-    /// What the keeper makes secrets of.
+    /// What the controller makes secrets of.
     fn entropy(&self) -> Entropy {
         Entropy::from_system()
     }
 
-    /// The keeper's way to the tenant's member at `server`.
+    /// The controller's way to the tenant's member at `server`.
     fn network(&self, credentials: &Credentials, server: &str) -> anyhow::Result<Rc<dyn Network>> {
         credentials.network(server)
     }

@@ -38,8 +38,8 @@ pub const SECRET: &str = "secret";
 pub const ADOPTED: &str = "adopted";
 /// The key of the tenant's ports in the record's ConfigMap. Earlier releases leave it alone.
 pub const PORTS: &str = "ports";
-/// The key of [`Keeping`] in the record's ConfigMap.
-const KEEPING: &str = "keeping";
+/// The key of [`ControllerState`] in the record's ConfigMap.
+const STATE_KEY: &str = "keeping";
 
 /// The name of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -279,7 +279,7 @@ pub struct Placement {
 /// What the host's leader stores beside the record.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Keeping {
+pub struct ControllerState {
     /// The revision that the record means; [`ADOPTED`]; or "".
     pub applied: String,
     pub placement: Placement,
@@ -294,7 +294,7 @@ pub struct Keeping {
 pub struct Stored {
     pub record: Record,
     /// `None` if an earlier release was the last to write the record.
-    pub keeping: Option<Keeping>,
+    pub state: Option<ControllerState>,
 }
 
 impl Stored {
@@ -309,16 +309,16 @@ impl Stored {
 
     pub fn of(config_map: &Value) -> anyhow::Result<Self> {
         let record = Record::of(config_map)?;
-        let pair = config_map["data"][KEEPING]
+        let pair = config_map["data"][STATE_KEY]
             .as_str()
-            .map(serde_json::from_str::<(String, Keeping)>);
+            .map(serde_json::from_str::<(String, ControllerState)>);
         let pair = pair.transpose().with_context(|| {
-            format!("cannot read the key {KEEPING} of the ConfigMap {RECORD}; remove it")
+            format!("cannot read the key {STATE_KEY} of the ConfigMap {RECORD}; remove it")
         })?;
-        let keeping = pair
+        let state = pair
             .filter(|(of, _)| *of == digest(&json!(record)))
             .map(|it| it.1);
-        let stored = Self { record, keeping };
+        let stored = Self { record, state };
         ensure!(
             stored.is_sound(),
             "the ConfigMap {RECORD} was changed by hand: restore it from the host's backup"
@@ -351,21 +351,21 @@ impl Stored {
 
     /// The trial of the record's image.
     pub fn proof(&self) -> Option<&Proof> {
-        self.keeping.as_ref()?.proof.as_ref()
+        self.state.as_ref()?.proof.as_ref()
     }
 
     pub fn to_data(&self) -> Value {
         let record = json!(self.record);
         let mut data =
             json!({RECORD: record.to_string(), "init": (!self.record.is_founded).to_string()});
-        if let Some(keeping) = &self.keeping {
-            data[KEEPING] = json!([digest(&record), keeping]).to_string().into();
+        if let Some(state) = &self.state {
+            data[STATE_KEY] = json!([digest(&record), state]).to_string().into();
         }
         data
     }
 
     pub fn rollout(&self) -> Option<&Rollout> {
-        self.keeping.as_ref()?.rollout.as_ref()
+        self.state.as_ref()?.rollout.as_ref()
     }
 
     /// Whether it has served, and no change is halfway.
@@ -398,14 +398,14 @@ impl Tenant {
                 text(&tenant["status"]["message"])
             );
         }
-        let Stored { record, keeping } = stored
+        let Stored { record, state } = stored
             .filter(|it| it.record.is_founded)
             .with_context(|| name.unfinished())?;
         Ok(Self {
             name: name.clone(),
             secret: secret.with_context(|| name.lost_secret())?,
             plan: Plan::read(&own, &record.plan).await?,
-            placement: keeping.unwrap_or_default().placement,
+            placement: state.unwrap_or_default().placement,
             record,
         })
     }

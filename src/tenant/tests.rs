@@ -9,9 +9,9 @@ use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 
 use crate::address::{self, Door};
+use crate::controller::beginning::wanted_record;
 use crate::create::{CreateArgs, warnings};
 use crate::host::Host;
-use crate::keeper::beginning::wanted_record;
 use crate::list::Row;
 use crate::network::{self, API, PEER, Ports};
 use crate::options::Options;
@@ -108,7 +108,7 @@ fn find(tenant: &Tenant, kind: &str) -> Option<Value> {
         tenant,
         &Stored {
             record: tenant.record.clone(),
-            keeping: None,
+            state: None,
         },
         &host(&THREE),
         Some(&ports()),

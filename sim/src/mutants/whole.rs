@@ -21,10 +21,10 @@ const VARIABLE: &str = "KAGERO_PLANTED";
 const MUTANTS: [Mutant; 4] = [
     Mutant {
         name: "tenant-policy-stays-deleted",
-        description: "the keeper writes a tenant's NetworkPolicy only during a rollout",
+        description: "the controller writes a tenant's NetworkPolicy only during a rollout",
         budget: SEEDS,
         patches: &[(
-            "src/tenant/keeper/writing.rs",
+            "src/tenant/controller/writing.rs",
             "for wanted in &objects {",
             r#"for wanted in objects.iter().filter(|it| !(IS_PLANTED && it["kind"] == "NetworkPolicy" && stored.rollout().is_none())) {"#,
         )],

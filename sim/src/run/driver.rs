@@ -31,7 +31,7 @@ use crate::clients;
 use crate::history::applied;
 use crate::run::{settle, supervisor};
 use crate::world::edges::{
-    CORRECT_RATE_PERCENT, EdgeBug, Ethernet, FakeDataPlane, FakeRuntime, Forger, KeepersProgram,
+    CORRECT_RATE_PERCENT, ControllerProgram, EdgeBug, Ethernet, FakeDataPlane, FakeRuntime, Forger,
     SimObjects, SimProber, SimProcess, credentials,
 };
 use crate::world::faults::injector::Injector;
@@ -205,12 +205,12 @@ async fn run_node(
         }),
         duty: plan.tenant_members.map(|_| {
             let (world, machine, entropy) = (world.clone(), name.clone(), env.entropy.clone());
-            let program = Rc::new(KeepersProgram {
+            let program = Rc::new(ControllerProgram {
                 world,
                 machine,
                 entropy,
             });
-            Rc::new(kagero_tenant::Keeper { program }) as Rc<_>
+            Rc::new(kagero_tenant::Controller { program }) as Rc<_>
         }),
         watching: plan.lists_problems.then(|| watching(&world)),
         storage_drivers: plan.has_disk_driver.then(|| {

@@ -193,7 +193,7 @@ impl Run {
             pushed_images: Some(runtime_options.data_dir.join(containers::REGISTRY_FOLDER)),
             blob_cache: Some(kagero_images::BlobCache::of_store(&self.image_dir)),
             program: Some(tenant::pack_program),
-            duty: Some(Rc::new(kagero_tenant::Keeper {
+            duty: Some(Rc::new(kagero_tenant::Controller {
                 program: Rc::new(tenant::ThisProgram),
             })),
             watching: Some(node::Watching {

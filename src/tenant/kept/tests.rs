@@ -19,7 +19,7 @@ use kagero_trust::ClusterSecret;
 
 use super::places::hold_found;
 use super::*;
-use crate::keeper::ending::review;
+use crate::controller::ending::review;
 use crate::network;
 use crate::objects::{CLAIMS, SERVICES, TENANTS};
 use crate::record::{RECORD, Record, SECRET, Stored, decoded, fingerprints};
@@ -123,8 +123,8 @@ impl Site {
             members,
             ..Record::default()
         };
-        let keeping = None;
-        let data = json!({"data": Stored { record, keeping }.to_data()});
+        let state = None;
+        let data = json!({"data": Stored { record, state }.to_data()});
         let record = template::object(name, "v1/ConfigMap", RECORD, data);
         own.create(CONFIG_MAPS, record).await.unwrap();
         let metadata = json!({"name": config_map_of(IMAGE), "namespace": "kube-system"});

@@ -6,7 +6,7 @@ use kagero_protocol::messages::ClusterStatus;
 use kagero_records::tenants::State;
 
 use super::*;
-use crate::record::{Keeping, Record};
+use crate::record::{ControllerState, Record};
 use crate::rollout::{Failure, Rollout, Step, Wish, check_replacement};
 use crate::{fit, health, resolve};
 
@@ -50,13 +50,12 @@ fn play(
     );
     let mut story = Vec::new();
     loop {
-        let keeping = Keeping {
+        let state = ControllerState {
             rollout: Some(rollout),
-            ..Keeping::default()
+            ..ControllerState::default()
         };
         let stored =
-            Stored::of(&json!({"data": Stored { record, keeping: Some(keeping) }.to_data()}))
-                .unwrap();
+            Stored::of(&json!({"data": Stored { record, state: Some(state) }.to_data()})).unwrap();
         (rollout, record) = (stored.rollout().unwrap().clone(), stored.record);
         let step = rollout.next(&record, &pods_of(&record, &is_up));
         story.push(format!("{step:?}").split(' ').next().unwrap().to_owned());
@@ -197,7 +196,7 @@ fn a_tenant_of_an_earlier_template_keeps_its_pods_until_an_option_changes() {
     // As when the command of an earlier release writes the record.
     let mut data = Stored {
         record: old.record,
-        keeping: Some(Keeping::default()),
+        state: Some(ControllerState::default()),
     }
     .to_data();
     let mut forged = changed.record.clone();
@@ -205,7 +204,7 @@ fn a_tenant_of_an_earlier_template_keeps_its_pods_until_an_option_changes() {
     data["record"] = json!(forged).to_string().into();
     assert!(refusal(Stored::of(&json!({"data": data}))).contains("changed by hand"));
     data["record"] = json!(changed.record).to_string().into();
-    assert_eq!(Stored::of(&json!({"data": data})).unwrap().keeping, None);
+    assert_eq!(Stored::of(&json!({"data": data})).unwrap().state, None);
 }
 
 #[test]

@@ -8,8 +8,8 @@ use kagero_records::tenants::Phase;
 
 use super::changes::{pods_of, settled};
 use super::*;
-use crate::keeper::beginning::way_back;
-use crate::record::{Keeping, Placement};
+use crate::controller::beginning::way_back;
+use crate::record::{ControllerState, Placement};
 use crate::resolve::version;
 use crate::rollout::proof::{Former, Proof, check_consent};
 use crate::rollout::{Failure, Rollout, Step, Wish};
@@ -244,9 +244,9 @@ fn a_downgrade_needs_consent_unless_it_ends_a_trial() {
         let proof = former.map(|it| Proof::new(it, &[], &Pods(Vec::new()), &Host::default()));
         let stored = Stored {
             record: settled(&["--image", &format!("k:{own}")]).record,
-            keeping: Some(Keeping {
+            state: Some(ControllerState {
                 proof,
-                ..Keeping::default()
+                ..ControllerState::default()
             }),
         };
         let image = format!("k:{wanted}");

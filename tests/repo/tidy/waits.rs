@@ -24,7 +24,7 @@ const EXEMPT: [(&str, &[&str]); 5] = [
             "cli/run/",
             "client/manifests/sources.rs",
             "tenant/address.rs",
-            "tenant/keeper.rs",
+            "tenant/controller.rs",
         ],
     ),
     (

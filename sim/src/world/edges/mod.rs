@@ -39,4 +39,4 @@ pub use phone::Phone;
 pub use prober::SimProber;
 pub use process::SimProcess;
 pub use runtime::FakeRuntime;
-pub use tenant_members::{KeepersProgram, serving_members};
+pub use tenant_members::{ControllerProgram, serving_members};

@@ -1,4 +1,4 @@
-//! What the keeper of tenants sees. Simulated containers run no program, so a stand-in answers for a tenant's API: it has
+//! What the controller of tenants sees. Simulated containers run no program, so a stand-in answers for a tenant's API: it has
 //! a leader while most of its members' containers run. A run has one tenant at a time, and no partition hides it.
 
 use std::collections::BTreeMap;
@@ -49,19 +49,19 @@ pub fn serving_members(world: &World) -> BTreeMap<String, String> {
     members
 }
 
-/// The surroundings of the keeper on one machine.
-pub struct KeepersProgram {
+/// The surroundings of the controller on one machine.
+pub struct ControllerProgram {
     /// Has the members' containers.
     pub world: World,
-    /// The keeper's machine.
+    /// The controller's machine.
     pub machine: String,
-    /// That of the keeper's process.
+    /// That of the controller's process.
     pub entropy: Entropy,
 }
 
-impl kagero_tenant::Program for KeepersProgram {
+impl kagero_tenant::Program for ControllerProgram {
     fn package(&self) -> anyhow::Result<Package> {
-        anyhow::bail!("the keeper pushes no image")
+        anyhow::bail!("the controller pushes no image")
     }
 
     fn check_settings(&self, _: &Map<String, Value>) -> Result<(), String> {
@@ -105,7 +105,7 @@ impl Network for Members {
         });
         kagero_env::task::spawn(async move {
             let mut server = hyper::server::conn::http1::Builder::new();
-            // An error means that the keeper has gone.
+            // An error means that the controller has gone.
             _ = server
                 .auto_date_header(false)
                 .serve_connection(TokioIo::new(far), service)

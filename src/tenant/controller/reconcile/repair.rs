@@ -4,19 +4,19 @@ use anyhow::{Context, ensure};
 use kagero_records::tenants::State;
 use serde_json::{Value, json};
 
-use super::{Seen, Tending, is_temporary};
+use super::{Reconciler, Seen, is_temporary};
 use crate::address::{self, Door};
+use crate::controller::writing::{Flaw, repeat};
 use crate::is_deleted;
-use crate::keeper::writing::{Flaw, repeat};
 use crate::kept::Shelf;
 use crate::objects::{CONFIG_MAPS, DEPLOYMENTS, NAMESPACES, SECRETS, SERVICES};
 use crate::pods::Pods;
 use crate::record::{RECORD, SECRET, Stored, TENANT_LABEL};
 use crate::template::member_name;
 
-impl Tending<'_> {
+impl Reconciler<'_> {
     /// The namespace of a tenant that has served is the one with its record, whatever its label says.
-    pub(super) async fn mend_namespace(&self, seen: &mut Seen) -> anyhow::Result<()> {
+    pub(super) async fn repair_namespace(&self, seen: &mut Seen) -> anyhow::Result<()> {
         if seen.status.image.is_empty()
             || seen.namespace.is_null()
             || self.name.check_owns(&seen.namespace).is_ok()
@@ -39,26 +39,26 @@ impl Tending<'_> {
             let copy = shelf.keepsake_of(&seen.namespace).await?.record;
             // A leader of c41cf81e changes a tenant, but not its copy.
             let is_current =
-                |it: Stored| it.keeping.is_some() && it.record.image == seen.status.image;
+                |it: Stored| it.state.is_some() && it.record.image == seen.status.image;
             record = Stored::of(&copy).is_ok_and(is_current).then_some(copy);
         }
         self.memory.recall_record(record.as_ref())
     }
 
     /// Leaves what it cannot mend in `seen.damage`.
-    pub(super) async fn mend(&mut self, seen: &mut Seen) -> anyhow::Result<()> {
+    pub(super) async fn repair(&mut self, seen: &mut Seen) -> anyhow::Result<()> {
         let Some(stored) = seen.stored.clone() else {
             return Ok(());
         };
-        match Box::pin(self.try_mend(seen, &stored)).await {
+        match Box::pin(self.try_repair(seen, &stored)).await {
             Err(error) if !is_temporary(&error) => seen.damage.push(format!("{error:#}")),
             result => result?,
         }
         Ok(())
     }
 
-    async fn try_mend(&mut self, seen: &mut Seen, stored: &Stored) -> anyhow::Result<()> {
-        self.mend_secrets(seen, stored).await?;
+    async fn try_repair(&mut self, seen: &mut Seen, stored: &Stored) -> anyhow::Result<()> {
+        self.repair_secrets(seen, stored).await?;
         let (tenant, ports) = self.load(stored).await?;
         let flaws = self
             .apply(&tenant, stored, &seen.host, Some(&ports))
@@ -71,7 +71,7 @@ impl Tending<'_> {
         self.check_address(stored.record.door).await
     }
 
-    async fn mend_secrets(&mut self, seen: &mut Seen, stored: &Stored) -> anyhow::Result<()> {
+    async fn repair_secrets(&mut self, seen: &mut Seen, stored: &Stored) -> anyhow::Result<()> {
         // Until the tenant has served, its user may find that the secret is the wrong one.
         let secret = stored.record.is_founded.then_some(SECRET);
         let plans = stored.records().map(|it| it.plan.as_str());
@@ -84,7 +84,7 @@ impl Tending<'_> {
                 let shelf = Shelf::read(self.cluster.api, &self.name).await?;
                 copy = shelf.copy_of(&seen.namespace, name).await?;
             }
-            let mended = repeat(async || {
+            let repaired = repeat(async || {
                 let live = self.own.get(SECRETS, name).await?;
                 let (live, has_answered) = (live.as_ref(), !self.inquiry.accepted.is_empty());
                 let wanted = self.memory.recall_secret(
@@ -100,7 +100,7 @@ impl Tending<'_> {
                 self.exact.meet(&self.own, &wanted, live, &need).await?;
                 Ok(Flaw::of_leaving(live))
             });
-            let flaw = mended.await;
+            let flaw = repaired.await;
             let flaw = flaw.or_else(|status| Flaw::of_refusal("Secret", name, status).map(Some))?;
             seen.damage.extend(flaw.map(|it| it.to_string()));
         }
@@ -122,7 +122,7 @@ impl Tending<'_> {
     }
 
     /// Fails unless the member may stop now. Only one is away at a time, and none while a rollout runs.
-    pub(in crate::keeper) async fn check_may_stop(
+    pub(in crate::controller) async fn check_may_stop(
         &mut self,
         stored: &Stored,
         index: usize,

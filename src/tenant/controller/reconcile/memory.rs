@@ -77,7 +77,7 @@ impl Memory {
             .retain(|name, _| names.contains(&name.as_str()));
     }
 
-    /// What the Secret `name` should be; `None` if that is unknown, or not the keeper's business. `has_answered` says
+    /// What the Secret `name` should be; `None` if that is unknown, or not the controller's business. `has_answered` says
     /// whether the tenant has accepted the secret that is remembered.
     pub fn recall_secret(
         &mut self,

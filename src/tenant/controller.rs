@@ -1,13 +1,13 @@
-//! [`Keeper`]: the host's leader makes each tenant what its Tenant says.
+//! [`Controller`]: the host's leader makes each tenant what its Tenant says.
 //!
-//! Each tenant has a task, which `tending` describes, until it is forgotten. Without tenants there is none, and no timer.
+//! Each tenant has a task, which `reconcile` describes, until it is forgotten. Without tenants there is none, and no timer.
 
 pub(crate) mod beginning;
 mod board;
 pub(crate) mod ending;
 mod inquiry;
-mod stepping;
-mod tending;
+mod reconcile;
+mod rollout_steps;
 mod writing;
 
 use std::rc::Rc;
@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use self::board::Board;
-use self::tending::Tending;
+use self::reconcile::Reconciler;
 use crate::record::{NAMESPACE_PREFIX, Name};
 use crate::{Program, kept, name_of};
 
@@ -46,12 +46,12 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// The leader's duty towards tenants.
 #[doc(hidden)]
-pub struct Keeper {
+pub struct Controller {
     pub program: Rc<dyn Program>,
 }
 
 #[async_trait(?Send)]
-impl Duty for Keeper {
+impl Duty for Controller {
     fn subject_of<'a>(&self, key: &'a str) -> Option<&'a str> {
         if let Some(name) = key.strip_prefix(KEY_PREFIX) {
             return Some(name);
@@ -88,7 +88,13 @@ impl Duty for Keeper {
                 } else {
                     let alarm = Rc::new(Notify::new());
                     alarms.insert(name.to_string(), alarm.clone());
-                    tasks.push(Box::pin(tend(api, &board, &*self.program, name, alarm)));
+                    tasks.push(Box::pin(reconcile(
+                        api,
+                        &board,
+                        &*self.program,
+                        name,
+                        alarm,
+                    )));
                 }
             }
             tokio::select! {
@@ -115,15 +121,15 @@ async fn first_names(api: &dyn Api, board: &Board) -> anyhow::Result<Vec<String>
 }
 
 /// Returns once there is no such tenant, and none can return.
-async fn tend(
+async fn reconcile(
     api: &dyn Api,
     board: &Board,
     program: &dyn Program,
     name: Name,
     alarm: Rc<Notify>,
 ) -> (Name, Rc<Notify>) {
-    let mut tending = Tending::new(api, board, program, name.clone());
-    while let Some(rest) = Box::pin(tending.pass()).await {
+    let mut reconciler = Reconciler::new(api, board, program, name.clone());
+    while let Some(rest) = Box::pin(reconciler.pass()).await {
         // Either ends the rest.
         _ = timeout(rest, alarm.notified()).await;
         sleep(PAUSE).await;

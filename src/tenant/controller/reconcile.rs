@@ -1,11 +1,11 @@
-//! [`Tending`]: one tenant's task. Each pass reads its objects, does what is due, and writes the status.
+//! [`Reconciler`]: one tenant's task. Each pass reads its objects, does what is due, and writes the status.
 //!
 //! All that must outlive a leader is in the record's ConfigMap. The status only reports.
 
 mod disks;
 mod exact;
 mod memory;
-mod mending;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +32,7 @@ use crate::host::Host;
 use crate::objects::{CONFIG_MAPS, Objects, TENANTS};
 use crate::plan::Plan;
 use crate::pods::Pods;
-use crate::record::{ADOPTED, Keeping, Name, PSA_LABEL, RECORD, Stored};
+use crate::record::{ADOPTED, ControllerState, Name, PSA_LABEL, RECORD, Stored};
 use crate::rollout::Wish;
 use crate::{Program, resolve, template};
 
@@ -41,7 +41,7 @@ pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(15);
 /// The same while it is not well, or on trial.
 const WORRIED_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) struct Tending<'a> {
+pub(super) struct Reconciler<'a> {
     pub name: Name,
     pub cluster: Objects<'a>,
     pub own: Objects<'a>,
@@ -68,7 +68,7 @@ pub(super) struct Seen {
     pub namespace: Value,
     pub stored: Option<Stored>,
     pub pods: Pods,
-    /// It may be as old as the last pass: see [`Tending::renew_host`].
+    /// It may be as old as the last pass: see [`Reconciler::renew_host`].
     pub host: Rc<Host>,
     pub status: TenantStatus,
     /// What is not as it should be, and why it is not mended.
@@ -85,7 +85,7 @@ impl Seen {
     }
 }
 
-impl<'a> Tending<'a> {
+impl<'a> Reconciler<'a> {
     pub fn new(api: &'a dyn Api, board: &'a Board, program: &'a dyn Program, name: Name) -> Self {
         Self {
             cluster: Objects::of_cluster(api),
@@ -104,7 +104,7 @@ impl<'a> Tending<'a> {
         }
     }
 
-    /// Returns the longest time until the next pass; `None` if there is nothing to tend.
+    /// Returns the longest time until the next pass; `None` if there is nothing to reconcile.
     pub async fn pass(&mut self) -> Option<Duration> {
         Box::pin(self.try_pass()).await.unwrap_or_else(|error| {
             tracing::warn!(tenant = %self.name, "trying again: {error:#}");
@@ -170,7 +170,7 @@ impl<'a> Tending<'a> {
     }
 
     async fn reconcile(&mut self, seen: &mut Seen, mut wish: Wish) -> anyhow::Result<Duration> {
-        self.mend_namespace(seen).await?;
+        self.repair_namespace(seen).await?;
         if !Box::pin(self.settle_in(seen, &wish)).await? {
             return Ok(IDLE_INTERVAL);
         }
@@ -190,17 +190,17 @@ impl<'a> Tending<'a> {
             return Ok(IDLE_INTERVAL);
         }
 
-        if let Some(stored) = seen.stored.as_mut().filter(|it| it.keeping.is_none()) {
+        if let Some(stored) = seen.stored.as_mut().filter(|it| it.state.is_none()) {
             self.note(
                 stored,
-                Keeping {
+                ControllerState {
                     applied: ADOPTED.to_owned(),
-                    ..Keeping::default()
+                    ..ControllerState::default()
                 },
             )
             .await?;
         }
-        self.mend(seen).await?;
+        self.repair(seen).await?;
         // Only a new wish displaces the replacement of a lost member.
         let begun = if is_old_wish && seen.is_replacing() {
             Ok(())
@@ -243,7 +243,7 @@ impl<'a> Tending<'a> {
         stored: &Stored,
         namespace: &Value,
     ) -> anyhow::Result<Spec> {
-        if let Some(Keeping { placement, .. }) = stored.keeping.clone() {
+        if let Some(ControllerState { placement, .. }) = stored.state.clone() {
             (spec.requests, spec.tolerations) = (placement.requests, placement.tolerations);
             spec.cpu = placement.cpu;
         }
@@ -265,7 +265,7 @@ impl<'a> Tending<'a> {
         let stored = seen
             .stored
             .as_ref()
-            .filter(|it| it.keeping.is_none() && !seen.status.image.is_empty());
+            .filter(|it| it.state.is_none() && !seen.status.image.is_empty());
         let Some(stored) = stored else {
             return Ok(false);
         };
@@ -293,9 +293,13 @@ impl<'a> Tending<'a> {
         Ok(true)
     }
 
-    /// Stores `keeping` beside the record, and touches nothing else.
-    pub async fn note(&mut self, stored: &mut Stored, keeping: Keeping) -> anyhow::Result<()> {
-        stored.keeping = Some(keeping);
+    /// Stores `state` beside the record, and touches nothing else.
+    pub async fn note(
+        &mut self,
+        stored: &mut Stored,
+        state: ControllerState,
+    ) -> anyhow::Result<()> {
+        stored.state = Some(state);
         self.own
             .merge(CONFIG_MAPS, RECORD, json!({"data": stored.to_data()}))
             .await?;

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 
 use super::Run;
 use crate::TIMEOUT_SECONDS_DEFAULT;
+use crate::controller::beginning::way_back;
+use crate::controller::reconcile::{Reconciler, Seen};
 use crate::host::Host;
-use crate::keeper::beginning::way_back;
-use crate::keeper::tending::{Seen, Tending};
 use crate::plan::Plan;
 use crate::pods::Pods;
-use crate::record::{Keeping, Member, Record, Stored};
+use crate::record::{ControllerState, Member, Record, Stored};
 use crate::rollout::proof::{self, Proof};
 use crate::rollout::{Failure, Rollout, Wish};
 use crate::turns::failed::Failed;
@@ -34,7 +34,7 @@ impl Seen {
     }
 
     /// Puts the stored trial into the status, and describes it. For a tenant without a rollout.
-    pub(in crate::keeper) fn tell_trial(&mut self) -> String {
+    pub(in crate::controller) fn tell_trial(&mut self) -> String {
         let Some((proof, stored)) = self.proof().zip(self.stored.as_ref()) else {
             self.status.on_trial.clear();
             return String::new();
@@ -54,7 +54,7 @@ impl Run {
     /// The trial that goes on when the rollout has succeeded.
     pub(super) fn next_proof(&self, now: Timestamp) -> Option<Proof> {
         if self.tenant.record.image == self.rollout.wanted.image {
-            return self.keeping.proof.clone();
+            return self.state.proof.clone();
         }
         let mut proof = self.rollout.proof.clone()?;
         proof.since = Some(now);
@@ -64,15 +64,15 @@ impl Run {
     /// The image to which it changes, unless that is the way back from a trial.
     fn new_image(&self) -> Option<&str> {
         let (record, image) = (&self.tenant.record, &self.rollout.wanted.image);
-        proof::is_new(record, self.keeping.proof.as_ref(), image)
+        proof::is_new(record, self.state.proof.as_ref(), image)
             .then_some(image.as_str())
             .filter(|_| record.is_founded)
     }
 }
 
-impl Tending<'_> {
+impl Reconciler<'_> {
     /// Whether another tenant has run the image for as long as this one asks.
-    pub(in crate::keeper) async fn is_proven(
+    pub(in crate::controller) async fn is_proven(
         &self,
         seen: &Seen,
         image: &str,
@@ -160,7 +160,10 @@ impl Tending<'_> {
     }
 
     /// Does what the trial of the tenant's image needs. A rollout comes first.
-    pub(in crate::keeper) async fn watch_trial(&mut self, seen: &mut Seen) -> anyhow::Result<()> {
+    pub(in crate::controller) async fn watch_trial(
+        &mut self,
+        seen: &mut Seen,
+    ) -> anyhow::Result<()> {
         if seen.stored.as_ref().is_none_or(|it| it.rollout().is_some()) {
             return Ok(());
         }
@@ -208,8 +211,9 @@ impl Tending<'_> {
         proof.note_starts(members, &seen.pods, &host);
         let proof = (!is_proven).then_some(proof);
         if proof.as_ref() != seen.proof() {
-            let keeping = stored.keeping.clone().unwrap_or_default();
-            self.note(&mut stored, Keeping { proof, ..keeping }).await?;
+            let state = stored.state.clone().unwrap_or_default();
+            self.note(&mut stored, ControllerState { proof, ..state })
+                .await?;
             seen.stored = Some(stored);
             seen.tell_trial();
             self.delete_plans(seen).await?;
@@ -241,12 +245,12 @@ impl Tending<'_> {
         failure: Failure,
     ) -> anyhow::Result<()> {
         let stored = seen.stored.clone().context("it has no record")?;
-        let keeping = stored.keeping.clone().unwrap_or_default();
+        let state = stored.state.clone().unwrap_or_default();
         let ((now, ports), host) = (self.load(&stored).await?, seen.host.clone());
         let plan = Plan::read(&self.own, &proof.former.record.plan).await?;
         let tenant = way_back(&now, proof.former, plan, &host, &ports);
         let wish = Wish {
-            revision: keeping.applied.clone(),
+            revision: state.applied.clone(),
             // A restored tenant has no status yet.
             generation: seen.status.observed_generation.max(1),
             attempt: seen.status.attempt.clone(),
@@ -258,7 +262,7 @@ impl Tending<'_> {
         );
         let present = proof::present(&tenant.record.members, &seen.pods, &host);
         let rollout = Rollout::back(wish, &tenant, &present, failure);
-        let keeping = Keeping {
+        let state = ControllerState {
             applied: String::new(),
             placement: tenant.placement.clone(),
             rollout: None,
@@ -270,7 +274,7 @@ impl Tending<'_> {
             host,
             ports,
             rollout,
-            keeping,
+            state,
         };
         self.store_run(seen, &run).await
     }

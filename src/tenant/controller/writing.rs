@@ -1,4 +1,4 @@
-//! Writes a tenant's objects, for a rollout's step and for mending alike.
+//! Writes a tenant's objects, for a rollout's step and for a repair alike.
 
 use std::fmt;
 
@@ -6,13 +6,13 @@ use anyhow::Context;
 use kagero_resource::Status;
 use serde_json::{Value, json};
 
-use super::tending::{Need, Seen, Tending};
+use super::reconcile::{Need, Reconciler, Seen};
 use crate::host::Host;
 use crate::network::Ports;
 use crate::objects::{
     CLAIMS, CONFIG_MAPS, DEPLOYMENTS, NAMESPACES, PRIORITY_CLASSES, STATEFUL_SETS, VOLUMES, kind_of,
 };
-use crate::record::{Keeping, PSA_LABEL, Stored, TENANT_LABEL, Tenant};
+use crate::record::{ControllerState, PSA_LABEL, Stored, TENANT_LABEL, Tenant};
 use crate::template::{self, MEMBER, REVISION_LABEL, claim_name, member_name};
 use crate::{digest, is_deleted, name_of, text};
 
@@ -79,7 +79,7 @@ fn check_taken(flaws: Vec<Flaw>) -> anyhow::Result<()> {
     })
 }
 
-impl Tending<'_> {
+impl Reconciler<'_> {
     /// Makes a step: applies the tenant with the record `stored`. Fails if the API refuses an object.
     pub(super) async fn store(
         &mut self,
@@ -202,12 +202,12 @@ impl Tending<'_> {
     pub(super) async fn open_ports(
         &mut self,
         tenant: &mut Tenant,
-        keeping: &Keeping,
+        state: &ControllerState,
         host: &Host,
     ) -> anyhow::Result<Ports> {
         let stored = |tenant: &Tenant| Stored {
             record: tenant.record.clone(),
-            keeping: Some(keeping.clone()),
+            state: Some(state.clone()),
         };
         if self.ports().await?.is_none() {
             check_taken(self.apply(tenant, &stored(tenant), host, None).await?)?;

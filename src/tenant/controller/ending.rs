@@ -8,7 +8,7 @@ use kagero_resource::kept_tenants::Marker;
 use kagero_resource::{PatchType, Verb};
 use serde_json::{Value, json};
 
-use super::tending::{IDLE_INTERVAL, Seen, Tending};
+use super::reconcile::{IDLE_INTERVAL, Reconciler, Seen};
 use crate::kept::places::hold_found;
 use crate::kept::{Shelf, date, new_id, uid};
 use crate::objects::{CONFIG_MAPS, NAMESPACES, SECRETS, TENANTS};
@@ -32,7 +32,7 @@ pub(super) struct Living {
     pub namespace: Option<Value>,
 }
 
-impl Tending<'_> {
+impl Reconciler<'_> {
     /// Reads the Tenant and its namespace, keeps what would bring it back, and goes on with a deletion.
     pub(super) async fn look(&mut self) -> anyhow::Result<Life> {
         let life = Box::pin(self.read_life()).await?;
@@ -95,7 +95,7 @@ impl Tending<'_> {
             }
             review(&mut shelf, home, now).await
         };
-        // The tenant is tended all the same, and its deletion waits for the copy.
+        // The tenant is reconciled all the same, and its deletion waits for the copy.
         if let Err(error) = Box::pin(kept).await {
             tracing::warn!(tenant = %name, "cannot keep what would bring it back: {error:#}");
         }
@@ -141,7 +141,7 @@ impl Tending<'_> {
 
     async fn tell_why_it_stays(&self, object: &Value, error: &anyhow::Error) -> anyhow::Result<()> {
         let message = format!("its deletion waits: {error:#}");
-        if object["status"]["message"] != message && !super::tending::is_temporary(error) {
+        if object["status"]["message"] != message && !super::reconcile::is_temporary(error) {
             let verb = Verb::Patch(PatchType::Merge, json!({"status": {"message": message}}));
             let name = Some(self.name.as_str());
             let request = self.cluster.request(TENANTS, name, verb).on("status");

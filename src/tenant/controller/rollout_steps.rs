@@ -12,13 +12,13 @@ use kagero_resource::Verb;
 use kagero_resource::grounds::Ground;
 use tokio::time::Instant;
 
-use super::tending::{IDLE_INTERVAL, Seen, Tending, is_temporary};
+use super::reconcile::{IDLE_INTERVAL, Reconciler, Seen, is_temporary};
 use crate::host::Host;
 use crate::network::Ports;
 use crate::objects::{PODS, QUOTAS, SECRETS};
 use crate::plan::Plan;
 use crate::pods::{Pods, Progress};
-use crate::record::{Keeping, Member, Record, Stored, Tenant};
+use crate::record::{ControllerState, Member, Record, Stored, Tenant};
 use crate::rollout::{Failure, Rollout, Step};
 use crate::template::{self, MEMBER_LABEL, PLAN, PRIORITY, TRIAL, member_name};
 use crate::{TIMEOUT_SECONDS_DEFAULT, fit, items, text};
@@ -33,18 +33,18 @@ struct Run {
     ports: Ports,
     rollout: Rollout,
     /// What was stored before it.
-    keeping: Keeping,
+    state: ControllerState,
 }
 
 impl Run {
     fn stored(&self) -> Stored {
-        let keeping = Keeping {
+        let state = ControllerState {
             rollout: Some(self.rollout.clone()),
-            ..self.keeping.clone()
+            ..self.state.clone()
         };
         Stored {
             record: self.tenant.record.clone(),
-            keeping: Some(keeping),
+            state: Some(state),
         }
     }
 }
@@ -108,7 +108,7 @@ impl From<anyhow::Error> for Hold {
     }
 }
 
-impl Tending<'_> {
+impl Reconciler<'_> {
     /// Returns the longest time until the next one.
     pub(super) async fn step(&mut self, seen: &mut Seen) -> anyhow::Result<Duration> {
         let mut run = self.load_run(seen).await?;
@@ -173,13 +173,13 @@ impl Tending<'_> {
     async fn load_run(&self, seen: &Seen) -> anyhow::Result<Run> {
         let stored = seen.stored.as_ref().context("it has no record")?;
         let (tenant, ports) = self.load(stored).await?;
-        let mut keeping = stored.keeping.clone().unwrap_or_default();
+        let mut state = stored.state.clone().unwrap_or_default();
         Ok(Run {
             tenant,
             host: seen.host.clone(),
             ports,
-            rollout: keeping.rollout.take().context("it has no rollout")?,
-            keeping,
+            rollout: state.rollout.take().context("it has no rollout")?,
+            state,
         })
     }
 
@@ -190,7 +190,7 @@ impl Tending<'_> {
             name: name.clone(),
             secret: secret.with_context(|| name.lost_secret())?,
             plan: Plan::read(&self.own, &stored.record.plan).await?,
-            placement: stored.keeping.clone().unwrap_or_default().placement,
+            placement: stored.state.clone().unwrap_or_default().placement,
             record: stored.record.clone(),
         };
         Ok((tenant, ports.with_context(|| name.lost_services())?))
@@ -456,18 +456,18 @@ impl Tending<'_> {
         // Until the cleaning is done, a new leader must find the revision open.
         for applied in [String::new(), rollout.wish.revision.clone()] {
             let is_last = !applied.is_empty();
-            let keeping = Keeping {
+            let state = ControllerState {
                 applied,
                 placement: wanted.placement.clone(),
                 proof: proof.clone(),
-                ..run.keeping.clone()
+                ..run.state.clone()
             };
             let mut stored = Stored {
                 record: wanted.record.clone(),
-                keeping: Some(keeping.clone()),
+                state: Some(state.clone()),
             };
             if is_last {
-                self.note(&mut stored, keeping).await?;
+                self.note(&mut stored, state).await?;
                 seen.stored = Some(stored);
             } else {
                 self.store(seen, &wanted, stored, &run.host, &run.ports)
@@ -494,13 +494,13 @@ impl Tending<'_> {
     async fn give_up(&mut self, seen: &mut Seen, run: &Run, message: String) -> anyhow::Result<()> {
         let (record, rollout) = (&run.tenant.record, &run.rollout);
         let applied = if record.members == record.settled {
-            run.keeping.applied.clone()
+            run.state.applied.clone()
         } else {
             String::new()
         };
-        let keeping = Keeping {
+        let state = ControllerState {
             applied,
-            ..run.keeping.clone()
+            ..run.state.clone()
         };
         // Before the rollout goes, so that no leader begins it again.
         seen.tell(&rollout.wish, Phase::Changing, message);
@@ -516,7 +516,7 @@ impl Tending<'_> {
             &run.tenant,
             Stored {
                 record: record.clone(),
-                keeping: Some(keeping),
+                state: Some(state),
             },
             &run.host,
             &run.ports,

@@ -51,7 +51,7 @@ struct Site {
 
 impl Program for Site {
     fn package(&self) -> anyhow::Result<Package> {
-        anyhow::bail!("the keeper pushes no image")
+        anyhow::bail!("the controller pushes no image")
     }
 
     fn check_settings(&self, _: &Map<String, Value>) -> Result<(), String> {
@@ -80,11 +80,11 @@ impl Site {
         }
     }
 
-    fn leader(&self) -> Tending<'_> {
-        Tending::new(&self.api, &self.board, self, "shop".parse().unwrap())
+    fn leader(&self) -> Reconciler<'_> {
+        Reconciler::new(&self.api, &self.board, self, "shop".parse().unwrap())
     }
 
-    async fn found(&self) -> Tending<'_> {
+    async fn found(&self) -> Reconciler<'_> {
         let mut leader = self.leader();
         for _ in 0..5 {
             leader.try_pass().await.unwrap();
@@ -149,7 +149,7 @@ impl Site {
     }
 
     /// Puts the tenant on trial, with members that have run for years.
-    async fn begin_trial(&self, leader: &mut Tending<'_>) {
+    async fn begin_trial(&self, leader: &mut Reconciler<'_>) {
         for number in 1..=3 {
             let container = json!({"ready": true, "restartCount": 0, "state": {"running": {"startedAt": "2020-01-01T00:00:00Z"}}});
             let placed = json!({"spec": {"nodeName": format!("n{number}")}, "status": {"containerStatuses": [container]}});
@@ -166,11 +166,11 @@ impl Site {
             &crate::host::Host::default(),
         );
         proof.since = "2020-01-01T00:00:00Z".parse().ok();
-        let keeping = Keeping {
+        let state = ControllerState {
             proof: Some(proof),
-            ..stored.keeping.clone().unwrap()
+            ..stored.state.clone().unwrap()
         };
-        leader.note(&mut stored, keeping).await.unwrap();
+        leader.note(&mut stored, state).await.unwrap();
         self.board.fill(&self.api).await.unwrap();
     }
 
@@ -421,7 +421,7 @@ async fn a_secret_may_be_rotated_but_not_exchanged() {
     let site = Site::new();
     let mut leader = site.found().await;
     leader.inquiry.accepted = vec!["any".to_owned()];
-    let read = async |leader: &Tending<'_>| {
+    let read = async |leader: &Reconciler<'_>| {
         let data = crate::record::secret_data(&leader.own, "secret").await;
         data.unwrap().unwrap()["secret"].clone()
     };

@@ -9,7 +9,7 @@ use kagero_resource::cache::storage::{FOLDER_MISSING, annotation, folder_node};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{Seen, Tending, is_temporary};
+use super::{Reconciler, Seen, is_temporary};
 use crate::kept::Shelf;
 use crate::objects::{CLAIMS, NAMESPACES, NODES, PODS, VOLUMES};
 use crate::plan::Plan;
@@ -25,7 +25,7 @@ const UNASKED: i64 = 0;
 /// After a replacement has failed.
 const REST: Duration = Duration::from_secs(60);
 
-impl Tending<'_> {
+impl Reconciler<'_> {
     /// The volume that a claim of this name has had, if it still exists. The tenant's volumes outlive their claims.
     async fn former_volume(&self, claim: &str) -> anyhow::Result<Option<Value>> {
         let namespace = self.cluster.get(NAMESPACES, &self.name.namespace()).await?;
@@ -50,7 +50,7 @@ impl Tending<'_> {
     }
 
     /// Prepares the claim of a member that has none. Returns whether it may be created.
-    pub(in crate::keeper) async fn find_disk(
+    pub(in crate::controller) async fn find_disk(
         &self,
         stored: &Stored,
         index: usize,
@@ -69,7 +69,7 @@ impl Tending<'_> {
     }
 
     /// Deletes the pods that hold a claim that is being deleted. It ends with them, and no other pod could use it.
-    pub(in crate::keeper) async fn let_go_of(
+    pub(in crate::controller) async fn let_go_of(
         &mut self,
         stored: &Stored,
         index: usize,
@@ -189,15 +189,15 @@ impl Tending<'_> {
         // It may name the lost machine.
         let servers = address::candidates(record, &host, &ports, None);
         wanted.server = servers.into_iter().next().unwrap_or(wanted.server);
-        let keeping = seen.stored.as_mut().and_then(|it| it.keeping.as_mut());
-        let keeping = keeping.context("it is not adopted yet")?;
+        let state = seen.stored.as_mut().and_then(|it| it.state.as_mut());
+        let state = state.context("it is not adopted yet")?;
         let wish = Wish {
-            revision: keeping.applied.clone(),
+            revision: state.applied.clone(),
             generation: UNASKED,
             attempt: seen.status.attempt.clone(),
         };
         let rollout = Rollout::new(wish, record, &seen.pods, wanted, tenant.placement);
-        (keeping.rollout, self.waiting) = (Some(rollout), None);
+        (state.rollout, self.waiting) = (Some(rollout), None);
         Ok(())
     }
 
@@ -222,7 +222,7 @@ impl Tending<'_> {
 }
 
 impl Seen {
-    /// Whether the rollout that runs is one of [`Tending::replace_if_lost`].
+    /// Whether the rollout that runs is one of [`Reconciler::replace_if_lost`].
     pub(super) fn is_replacing(&self) -> bool {
         let rollout = self.stored.as_ref().and_then(Stored::rollout);
         rollout.is_some_and(|it| it.wish.generation == UNASKED)

@@ -6,7 +6,7 @@ use kagero_trust::ClusterSecret;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::tending::{IDLE_INTERVAL, Seen, Tending};
+use super::reconcile::{IDLE_INTERVAL, Reconciler, Seen};
 use crate::host::Host;
 use crate::network::Ports;
 use crate::objects::SECRETS;
@@ -20,7 +20,7 @@ use crate::turns::Need;
 use crate::turns::failed::Failed;
 use crate::{address, digest, template};
 
-impl Tending<'_> {
+impl Reconciler<'_> {
     /// Gives `wish` its revision. Unless a rollout runs afterwards, the status says why not.
     pub(super) async fn begin_if_due(
         &mut self,
@@ -46,8 +46,8 @@ impl Tending<'_> {
         let is_resting = is_fresh && seen.status.phase == Some(Phase::Failed);
         let members = seen.stored.iter().flat_map(|it| &it.record.members);
         let is_up = members.into_iter().all(|it| seen.pods.is_ready(&it.pod));
-        let keeping = seen.stored.as_ref().and_then(|it| it.keeping.as_ref());
-        match keeping.map(|it| (&it.rollout, &it.applied)) {
+        let state = seen.stored.as_ref().and_then(|it| it.state.as_ref());
+        match state.map(|it| (&it.rollout, &it.applied)) {
             Some((Some(rollout), _))
                 if (&rollout.wish.revision, &rollout.wish.attempt)
                     == (&wish.revision, &wish.attempt) =>
@@ -124,20 +124,20 @@ impl Tending<'_> {
         )?;
         let mut stored = seen.stored.clone().unwrap_or_else(|| Stored {
             record: resolved.record.clone(),
-            keeping: None,
+            state: None,
         });
-        let mut keeping = stored.keeping.clone().unwrap_or_default();
+        let mut state = stored.state.clone().unwrap_or_default();
         let has_same_options =
-            resolved.record == stored.record && resolved.placement == keeping.placement;
+            resolved.record == stored.record && resolved.placement == state.placement;
         let replaced = resolved.replaced();
-        if keeping.applied == ADOPTED
+        if state.applied == ADOPTED
             && stored.is_settled()
             && has_same_options
             && replaced.is_empty()
             && wish.attempt == seen.status.attempt
         {
-            keeping.applied.clone_from(&wish.revision);
-            self.note(&mut stored, keeping).await?;
+            state.applied.clone_from(&wish.revision);
+            self.note(&mut stored, state).await?;
             seen.stored = Some(stored);
             Self::succeed(seen, wish);
             return Ok(());
@@ -159,7 +159,7 @@ impl Tending<'_> {
         }
         proof::check_consent(&stored, &seen.spec)?;
         let (image, is_founded) = (resolved.record.image.clone(), stored.record.is_founded);
-        let is_new = !is_founded || proof::is_new(&stored.record, keeping.proof.as_ref(), &image);
+        let is_new = !is_founded || proof::is_new(&stored.record, state.proof.as_ref(), &image);
         if is_new && self.is_barred(seen, wish, &image).await? {
             return Ok(());
         }
@@ -178,7 +178,7 @@ impl Tending<'_> {
             name: self.name.clone(),
             secret,
             plan: old_plan.unwrap_or_else(|| resolved.plan.clone()),
-            placement: keeping.placement.clone(),
+            placement: state.placement.clone(),
             record: stored.record.clone(),
         };
         self.set_security_level(seen, false, current.record.nested > 0)
@@ -190,10 +190,10 @@ impl Tending<'_> {
             )
             .await
             .context("storing the settings")?;
-        let ports = Box::pin(self.open_ports(&mut current, &keeping, &host)).await?;
+        let ports = Box::pin(self.open_ports(&mut current, &state, &host)).await?;
         stored = Stored {
             record: current.record.clone(),
-            keeping: Some(keeping.clone()),
+            state: Some(state.clone()),
         };
         seen.stored = Some(stored.clone());
         let placement = resolved.placement.clone();
@@ -218,7 +218,7 @@ impl Tending<'_> {
             .filter(|it| *it != record.image)
             .unwrap_or_default();
         // A new tenant has nothing to go back to. Another name for an image on trial stays on trial.
-        let former = match &keeping.proof {
+        let former = match &state.proof {
             Some(proof) if is_unproven || are_same(&image, &record.image) => {
                 Some(proof.former.clone())
             }
@@ -235,10 +235,10 @@ impl Tending<'_> {
         let mut rollout =
             Rollout::new(wish.clone(), &current.record, &seen.pods, wanted, placement);
         // The one that it replaces may have just restarted a member.
-        rollout.changed = keeping.rollout.map_or_default(|it| it.changed);
+        rollout.changed = state.rollout.map_or_default(|it| it.changed);
         rollout.proof = proof;
-        keeping.rollout = Some(rollout);
-        stored.keeping = Some(keeping);
+        state.rollout = Some(rollout);
+        stored.state = Some(state);
         (seen.stored, self.waiting) = (Some(stored), None);
         Ok(())
     }
