@@ -59,7 +59,7 @@ pub(super) async fn start(
         );
         let peer = RaftPeer::new(wiring.id, config, clock, entropy, listeners, metrics)
             .with_history(history)
-            .with_keeping(wiring.keeping.clone(), env)
+            .with_durability(wiring.durability.clone(), env)
             .with_warnings(wiring.disk_link.clone())
             .with_load(wiring.memory(env), wiring.cache_lag.clone())
             .with_brake(move |bytes| control.has_room(bytes) && duties.has_room(bytes));

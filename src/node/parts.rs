@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kagero_apply::duty::Duty;
 use kagero_cluster::disk_link::{DiskLink, SyncWrites};
-use kagero_cluster::raft::peer::keeping::KeepingOptions;
+use kagero_cluster::raft::peer::durability::DurabilityOptions;
 use kagero_env::Env;
 use kagero_env::checkpoint::Checkpoint;
 use kagero_env::devices::Devices;
@@ -139,7 +139,7 @@ impl Parts {
         objects: Rc<dyn Objects>,
         env: &Env,
         options: &Options,
-    ) -> Result<(Disk, Option<KeepingOptions>), ObjectsError> {
+    ) -> Result<(Disk, Option<DurabilityOptions>), ObjectsError> {
         if self.journal.is_none() && self.reserved.is_none() {
             return Ok((Disk::open(objects, options.init).await?, None));
         }
@@ -157,7 +157,7 @@ impl Parts {
             SyncChoice::Always => SyncWrites::Always,
             SyncChoice::Never => SyncWrites::Never,
         };
-        let for_peer = KeepingOptions {
+        let for_peer = DurabilityOptions {
             node: options.name.clone(),
             boot_id: options.boot_id.clone(),
             journal: self.journal.clone(),

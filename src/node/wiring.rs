@@ -16,7 +16,7 @@ use kagero_cluster::mailbox::Mailbox;
 use kagero_cluster::metrics::{ClusterMetrics, MachineMetrics, RaftMetrics};
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::raft::peer::RaftPeer;
-use kagero_cluster::raft::peer::keeping::KeepingOptions;
+use kagero_cluster::raft::peer::durability::DurabilityOptions;
 use kagero_cluster::rpc::RpcClient;
 use kagero_env::lanes::LaneEnv;
 use kagero_env::memory::{Accounts, Memory};
@@ -53,7 +53,7 @@ pub(super) struct Wiring {
     pub cluster_metrics: ClusterMetrics,
     pub machine_metrics: MachineMetrics,
     pub snapshot_status: watch::Sender<Option<SnapshotStatus>>,
-    pub keeping: Option<KeepingOptions>,
+    pub durability: Option<DurabilityOptions>,
     pub disk_link: Option<Arc<DiskLink>>,
     accounts: Accounts,
     proposal_ids: ProposalIds,
@@ -84,7 +84,7 @@ impl Wiring {
         settings: Arc<Settings>,
         id: PeerId,
         contact: Contact,
-        keeping: Option<KeepingOptions>,
+        durability: Option<DurabilityOptions>,
         disk_link: Option<Arc<DiskLink>>,
     ) -> prometheus::Result<(Self, Ends)> {
         let (peer, rpc_client, source) = (Mailbox::open(), Mailbox::open(), Mailbox::open());
@@ -115,7 +115,7 @@ impl Wiring {
             machine_metrics: MachineMetrics::new(&registry)?,
             registry,
             snapshot_status: watch::Sender::new(None),
-            keeping,
+            durability,
             disk_link,
             accounts: Accounts::new(options.process_memory_bytes),
             proposal_ids: id.into(),

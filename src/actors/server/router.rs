@@ -8,7 +8,7 @@ use kagero_api::store_service::{
     GetClusterView, GetStatusIfLeading, GetUsageIfLeading, StoreService,
 };
 use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::keeping::GetWarning;
+use kagero_cluster::raft::peer::durability::GetWarning;
 use kagero_cluster::raft::peer::{Propose, RaftPeer};
 use kagero_cluster::raft::state_quota::WriteOrigin;
 use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};

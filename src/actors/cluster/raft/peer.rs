@@ -42,7 +42,7 @@ use crate::metrics::RaftMetrics;
 pub mod archive;
 mod batch;
 mod dead_voters;
-pub mod keeping;
+pub mod durability;
 mod propose;
 pub mod receiving;
 pub mod recovery;
@@ -212,7 +212,7 @@ pub struct RaftPeer {
     /// - Peers that were in the previous configuration.
     extra_contacts: BTreeMap<PeerId, Bytes>,
     /// `None` if the node keeps its entries only in this process.
-    keeping: Option<keeping::Keeping>,
+    durability: Option<durability::Durability>,
     /// Set while a change of the list of dead voters may be under way.
     listing: Option<dead_voters::Listing>,
     receivers: receiving::Receivers,
@@ -250,7 +250,7 @@ impl RaftPeer {
             timer: None,
             timer_due: Duration::ZERO,
             extra_contacts: BTreeMap::new(),
-            keeping: None,
+            durability: None,
             listing: None,
             receivers: receiving::Receivers::default(),
             warnings: None,
@@ -506,11 +506,11 @@ impl RaftPeer {
         if is_reconfigured || ready.role_changed {
             member.raft.allow_idle(all_support_idle(&member.contacts));
         }
-        if let Some(keeping) = &mut self.keeping {
+        if let Some(durability) = &mut self.durability {
             if is_reconfigured {
-                keeping.on_reconfigured(member);
+                durability.on_reconfigured(member);
             }
-            keeping.settle(member, &mut ready.messages, has_ticked);
+            durability.settle(member, &mut ready.messages, has_ticked);
         }
         if !ready.messages.is_empty() {
             let contacts = all_contacts(&member.contacts, &self.extra_contacts);

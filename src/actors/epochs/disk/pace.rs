@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kagero_cluster::raft::peer::keeping::{GetWholeLog, WholeLog};
+use kagero_cluster::raft::peer::durability::{GetWholeLog, WholeLog};
 use kagero_cluster::raft::peer::state_copy::StateCopy;
 use kagero_cluster::replica::StoreHandle;
 use kagero_env::objects::ObjectsError;

@@ -90,8 +90,8 @@ impl RaftPeer {
         let now = self.clock.now();
         let inputs = std::mem::take(&mut self.inputs);
         let has_ticked = inputs.iter().any(|input| matches!(input, Input::Tick));
-        if let (Some(keeping), Some(member)) = (&mut self.keeping, &mut self.member) {
-            keeping.prepare(member);
+        if let (Some(durability), Some(member)) = (&mut self.durability, &mut self.member) {
+            durability.prepare(member);
         }
         let mut combined = Ready::default();
         for input in self.vouch(now).into_iter().chain(inputs) {

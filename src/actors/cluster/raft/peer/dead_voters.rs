@@ -14,7 +14,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::RaftPeer;
 use super::batch::Proposals;
-use super::keeping::Keeping;
+use super::durability::Durability;
 use crate::disk_link::{DEAD_VOTERS_KEY, SyncWrites};
 
 /// A voter that is silent for this long is listed. A mistake costs only a few syncs, so this is far less than the time
@@ -72,7 +72,7 @@ fn wanted(setting: SyncWrites, status: &Status, listed: &BTreeSet<PeerId>) -> BT
 impl RaftPeer {
     /// As a leader, brings the list up to date. A refused change is proposed again at the next call.
     pub(super) fn list_dead_voters(&mut self, ctx: &mut Context<Self>) {
-        let setting = self.keeping.as_ref().and_then(Keeping::setting);
+        let setting = self.durability.as_ref().and_then(Durability::setting);
         let leader = self.member.as_ref().filter(|it| it.leading_term.is_some());
         let (Some(setting @ SyncWrites::Auto), Some(member)) = (setting, leader) else {
             return;

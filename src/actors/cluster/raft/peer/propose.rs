@@ -100,11 +100,11 @@ impl Handler<Propose> for RaftPeer {
         let mut proposals = Proposals::default();
         let mut receivers = Vec::with_capacity(count);
         let mut has_lagging_member = None;
-        let keeping = self
-            .keeping
+        let durability = self
+            .durability
             .as_ref()
             .filter(|_| propose.origin == WriteOrigin::Client);
-        let full_disk = keeping.and_then(|keeping| keeping.full_disk(member));
+        let full_disk = durability.and_then(|durability| durability.full_disk(member));
         for (id, transaction) in propose.transactions {
             let (answer, receiver) = oneshot::channel();
             receivers.push(receiver);

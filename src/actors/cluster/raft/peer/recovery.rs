@@ -217,7 +217,7 @@ impl Handler<BeginEpoch> for RaftPeer {
             .previous
             .take_if(can_begin)
             .ok_or(BeginRefused::NoState)?;
-        if self.keeping.is_some() {
+        if self.durability.is_some() {
             // Their entries are kept only with the epoch. The callers ask its leader for the outcomes.
             previous.pending = PendingProposals::default();
         }

@@ -23,7 +23,7 @@ const COMPACTION_PAUSE: Duration = Duration::from_millis(1);
 
 /// Where a peer's entries are kept.
 #[derive(Clone)]
-pub struct KeepingOptions {
+pub struct DurabilityOptions {
     /// The node's name.
     pub node: String,
     /// The id of the machine's boot.
@@ -132,15 +132,15 @@ impl Word {
     }
 }
 
-pub(super) struct Keeping {
-    options: KeepingOptions,
+pub(super) struct Durability {
+    options: DurabilityOptions,
     journal: Option<Journal>,
     has_compaction_timer: bool,
     has_receipt: bool,
     word: Word,
 }
 
-impl Keeping {
+impl Durability {
     pub(super) fn setting(&self) -> Option<SyncWrites> {
         self.options.sync_writes
     }
@@ -236,8 +236,8 @@ impl RaftPeer {
     /// Makes the peer keep its entries before it acknowledges them.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_keeping(mut self, options: Option<KeepingOptions>, env: &LaneEnv) -> Self {
-        self.keeping = options.map(|options| Keeping {
+    pub fn with_durability(mut self, options: Option<DurabilityOptions>, env: &LaneEnv) -> Self {
+        self.durability = options.map(|options| Durability {
             journal: (options.journal.clone())
                 .map(|folder| Journal::new(folder, env.clone(), options.boot_id.clone())),
             options,
@@ -264,14 +264,14 @@ impl RaftPeer {
         ctx: &mut Context<Self>,
     ) {
         loop {
-            if let (Some(keeping), Some(member)) = (&mut self.keeping, &self.member) {
-                keeping.append(member, &ready);
+            if let (Some(durability), Some(member)) = (&mut self.durability, &self.member) {
+                durability.append(member, &ready);
             }
             self.handle_ready(ready, std::mem::take(&mut has_ticked), ctx);
-            let (Some(keeping), Some(member)) = (&self.keeping, &mut self.member) else {
+            let (Some(durability), Some(member)) = (&self.durability, &mut self.member) else {
                 return;
             };
-            let limit = keeping.word.limit(member);
+            let limit = durability.word.limit(member);
             if !member.raft.count_own_log_up_to(limit) {
                 return self.compact_journal_soon(ctx);
             }
@@ -280,17 +280,20 @@ impl RaftPeer {
     }
 
     fn compact_journal_soon(&mut self, ctx: &mut Context<Self>) {
-        let Some(keeping) = &mut self.keeping else {
+        let Some(durability) = &mut self.durability else {
             return;
         };
-        let is_compacting = keeping.journal.as_ref().is_some_and(Journal::is_compacting);
-        if !is_compacting || std::mem::replace(&mut keeping.has_compaction_timer, true) {
+        let is_compacting = durability
+            .journal
+            .as_ref()
+            .is_some_and(Journal::is_compacting);
+        if !is_compacting || std::mem::replace(&mut durability.has_compaction_timer, true) {
             return;
         }
         ctx.run_later(COMPACTION_PAUSE, |peer, ctx| {
-            if let Some(keeping) = &mut peer.keeping {
-                keeping.has_compaction_timer = false;
-                keeping.journal.iter_mut().for_each(Journal::compact);
+            if let Some(durability) = &mut peer.durability {
+                durability.has_compaction_timer = false;
+                durability.journal.iter_mut().for_each(Journal::compact);
             }
             peer.compact_journal_soon(ctx);
         });
@@ -303,10 +306,10 @@ impl Handler<GetWholeLog> for RaftPeer {
     fn handle(&mut self, _: GetWholeLog, _: &mut Self::Context) -> Self::Result {
         let member = self.member.as_ref();
         let member = member.filter(|member| member.configuration.is_member(self.id));
-        let keeping = self.keeping.as_ref();
+        let durability = self.durability.as_ref();
         MessageResult(member.map(|member| {
-            let word = keeping.map(|keeping| &keeping.word);
-            let is_synced = keeping.is_some_and(|keeping| keeping.is_synced(member));
+            let word = durability.map(|durability| &durability.word);
+            let is_synced = durability.is_some_and(|durability| durability.is_synced(member));
             let waiting =
                 word.filter(|word| word.is_waiting(member) || word.is_synced != is_synced);
             let (term, index) = member.raft.log_end();
@@ -338,14 +341,15 @@ impl Handler<Receipt> for RaftPeer {
     type Result = ();
 
     fn handle(&mut self, receipt: Receipt, ctx: &mut Self::Context) {
-        let keeping = self.keeping.as_mut();
-        let Some(keeping) = keeping.filter(|it| it.word.cluster == Some(receipt.cluster)) else {
+        let durability = self.durability.as_mut();
+        let Some(durability) = durability.filter(|it| it.word.cluster == Some(receipt.cluster))
+        else {
             return;
         };
-        keeping.has_receipt = true;
-        keeping.word.kept = receipt.last;
-        keeping.word.is_synced = receipt.is_synced;
-        keeping.word.recorded = (receipt.voters, receipt.last.1);
+        durability.has_receipt = true;
+        durability.word.kept = receipt.last;
+        durability.word.is_synced = receipt.is_synced;
+        durability.word.recorded = (receipt.voters, receipt.last.1);
         self.keep_and_handle(Ready::default(), false, ctx);
     }
 }
