@@ -45,7 +45,7 @@ pub(super) async fn start(
     let status_reporter = StatusReporter {
         leader: actors.store_service.clone().recipient(),
         joiner: actors.joiner.clone(),
-        keeper: actors.keeper.clone(),
+        copy_writer: actors.copy_writer.clone(),
         cluster_view: actors.cluster_view.clone(),
     };
     let (cluster, recovery) = (

@@ -29,7 +29,7 @@ use kagero_epochs::archive::guard::Guarded;
 use kagero_epochs::archive::ownership::ArchiveOwner;
 use kagero_epochs::archive::snapshots::SaveNow;
 use kagero_epochs::disk::Disk;
-use kagero_epochs::disk::keeper::Keeper;
+use kagero_epochs::disk::copy_writer::CopyWriter;
 use kagero_epochs::membership::gate::Gate;
 use kagero_epochs::membership::joiner::Joiner;
 use kagero_epochs::membership::joiner::apis::FindReplicas;
@@ -177,7 +177,7 @@ pub struct Node {
     joiner: Addr<Joiner>,
     rpc_client: Addr<RpcClient>,
     archive_owner: Option<ArchiveOwner>,
-    keeper: Option<Keeper>,
+    copy_writer: Option<CopyWriter>,
     address_keeper: Option<AddressKeeper>,
     history: Option<Rc<History>>,
     is_stopping: Arc<AtomicBool>,
@@ -475,7 +475,7 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
         joiner: actors.joiner,
         rpc_client: wiring.rpc_client,
         archive_owner: actors.archive_owner,
-        keeper: actors.keeper,
+        copy_writer: actors.copy_writer,
         address_keeper,
         history: actors.history,
         is_stopping: actors.is_stopping,

@@ -20,7 +20,7 @@ use kagero_epochs::archive::Archive;
 use kagero_epochs::archive::ownership::ArchiveOwner;
 use kagero_epochs::archive::snapshots::{SaveNow, SnapshotMetrics};
 use kagero_epochs::disk::Disk;
-use kagero_epochs::disk::keeper::Keeper;
+use kagero_epochs::disk::copy_writer::CopyWriter;
 use kagero_epochs::membership::joiner::restore::RestoreState;
 use kagero_epochs::membership::joiner::{Joiner, JoinerConfig};
 use kagero_epochs::membership::voters::Membership;
@@ -61,7 +61,7 @@ pub(super) struct NodeActors {
     pub save_now: Option<Recipient<SaveNow>>,
     pub archive_owner: Option<ArchiveOwner>,
     /// Writes this node's copies of the state, if it keeps any.
-    pub keeper: Option<Keeper>,
+    pub copy_writer: Option<CopyWriter>,
     pub history: Option<Rc<History>>,
     pub is_stopping: Arc<AtomicBool>,
 }
@@ -213,7 +213,7 @@ impl NodeActors {
         .with_state(wiring.newest.clone());
         let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
         let joiner = joiner.requiring_init(parts.settings.require_init).start();
-        let keeper = disk.map(|disk| Keeper {
+        let copy_writer = disk.map(|disk| CopyWriter {
             disk: disk.owned_by(contact.clone().into()),
             node: options.name.clone(),
             has_init: options.init,
@@ -226,8 +226,8 @@ impl NodeActors {
             entropy: env.entropy.clone(),
             status: Rc::default(),
         });
-        if let Some(keeper) = &keeper {
-            keeper.start();
+        if let Some(copy_writer) = &copy_writer {
+            copy_writer.start();
         }
         let (info, boot_id) = (node_info(env, options, contact), options.boot_id.clone());
         let partial_view = background::start_follower(env, &joiner, &cluster_view, &cluster_id);
@@ -272,7 +272,7 @@ impl NodeActors {
             exit_reason,
             save_now,
             archive_owner,
-            keeper,
+            copy_writer,
             history,
             is_stopping: Arc::default(),
         })

@@ -4,7 +4,7 @@
 use actix::prelude::*;
 use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_cluster::replica::StoreHandle;
-use kagero_epochs::disk::keeper::Keeper;
+use kagero_epochs::disk::copy_writer::CopyWriter;
 use kagero_epochs::disk::risk;
 use kagero_epochs::membership::joiner::Joiner;
 use kagero_epochs::membership::joiner::standing::GetStanding;
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 pub(super) struct StatusReporter {
     pub(super) leader: Recipient<DescribeCluster>,
     pub(super) joiner: Addr<Joiner>,
-    pub(super) keeper: Option<Keeper>,
+    pub(super) copy_writer: Option<CopyWriter>,
     pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
 }
 
@@ -46,11 +46,13 @@ impl StatusReporter {
                 .count()
         });
         let journal_problem = self
-            .keeper
+            .copy_writer
             .as_ref()
             .and_then(|it| it.disk.journal_problem());
-        let own = self.keeper.filter(|keeper| keeper.disk.keeps_copies());
-        let own = own.map(|keeper| keeper.status.borrow().clone());
+        let own = self
+            .copy_writer
+            .filter(|copy_writer| copy_writer.disk.keeps_copies());
+        let own = own.map(|copy_writer| copy_writer.status.borrow().clone());
         // A leader of release 51897ac5 drops `keeps_copy` from the contacts that it admits.
         let keepers = keepers.max(usize::from(own.is_some()));
         let at_risk = risk::describe(own.as_ref(), keepers, status.snapshots.as_deref());

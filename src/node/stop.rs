@@ -92,21 +92,25 @@ impl Node {
 
     /// Without a `copy`, saves what an earlier process has left.
     async fn save_to_disk(&self, copy: Option<StateCopy>) -> bool {
-        let Some(keeper) = self.keeper.as_ref().filter(|it| it.disk.keeps_copies()) else {
+        let Some(copy_writer) = self
+            .copy_writer
+            .as_ref()
+            .filter(|it| it.disk.keeps_copies())
+        else {
             return false;
         };
         let has_copy = copy.is_some();
         let saving = async {
             match copy {
-                Some(copy) => keeper.write_final(copy).await,
-                None => keeper.disk.save_inherited().await,
+                Some(copy) => copy_writer.write_final(copy).await,
+                None => copy_writer.disk.save_inherited().await,
             }
         };
         let reason = match timeout(DISK_TIMEOUT, saving).await {
             Ok(Ok(())) if !has_copy => return false,
             Ok(Ok(())) => {
                 info!(
-                    folder = keeper.disk.url(),
+                    folder = copy_writer.disk.url(),
                     "saved the cluster's state on this machine"
                 );
                 return true;

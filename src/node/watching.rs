@@ -38,7 +38,7 @@ pub(super) fn start(
 ) -> prometheus::Result<Addr<Monitor>> {
     let (agent, disk) = (
         actors.agent.clone(),
-        actors.keeper.as_ref().map(|it| it.disk.clone()),
+        actors.copy_writer.as_ref().map(|it| it.disk.clone()),
     );
     let orders_certificates = options.ingress.as_ref().is_some_and(|it| it.acme.is_some());
     let vitals: monitor::MeasureVitals = Box::new(move || {

@@ -158,7 +158,9 @@ pub mod disk {
 
     /// `Keeper` decides when a node writes to its `Disk`.
     pub mod keeper {
-        pub use kagero_actors::disk::keeper::{COPY_INTERVAL, CopyStatus, Keeper};
+        pub use kagero_actors::disk::copy_writer::{
+            COPY_INTERVAL, CopyStatus, CopyWriter as Keeper,
+        };
     }
 
     /// The line of `kagero status` that says what would be lost if all machines stopped now.

@@ -1,4 +1,4 @@
-//! What Raft's lane shares with the task that writes the disk (`epochs/disk/keeper.rs`), and when it waits for that.
+//! What Raft's lane shares with the task that writes the disk (`epochs/disk/copy_writer.rs`), and when it waits for that.
 
 use std::collections::BTreeSet;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};

@@ -5,7 +5,7 @@
 //! - `members/<sequence>.json`: who belongs to the cluster ([`Remembered`]).
 //!
 //! Only the changes are appended to. A new file gets the next sequence number, and the one before it stays,
-//! so a full disk or a power cut leaves the last good file. `keeper.rs` decides when to write. After a crash, the journal
+//! so a full disk or a power cut leaves the last good file. `copy_writer.rs` decides when to write. After a crash, the journal
 //! stands in for these files (`reading.rs`).
 
 use std::cell::{Cell, Ref, RefCell};
@@ -33,8 +33,8 @@ use crate::archive::{self, Header, ListedNode, SnapshotName};
 use crate::membership::joiner::reunion::may_back;
 
 pub mod changes;
+pub mod copy_writer;
 mod forsaken;
-pub mod keeper;
 mod marks;
 pub(crate) mod owners;
 mod pace;
@@ -357,7 +357,7 @@ impl Disk {
             .is_none_or(|parts| parts.reserved.is_some())
     }
 
-    /// What Raft's lane shares with this disk's keeper.
+    /// What Raft's lane shares with this disk's copy writer.
     #[doc(hidden)]
     pub fn link(&self) -> Arc<DiskLink> {
         self.link.clone()

@@ -7,7 +7,7 @@ use kagero_env::objects::ObjectsError;
 use kagero_raft::Position;
 use kagero_store::Snapshot;
 
-use super::keeper::Keeper;
+use super::copy_writer::CopyWriter;
 use super::reading::Found;
 use crate::archive::lineage::Lineage;
 use crate::archive::{self, Header, restore_record};
@@ -25,7 +25,7 @@ fn forsakes(state: &StateCopy, lineage: &Lineage, last: Position) -> bool {
         || !Lineage::of(view).holds(lineage, last)
 }
 
-impl Keeper {
+impl CopyWriter {
     /// Follows the running epoch. Only [`Self::preserve_forsaken`] goes on to the next.
     pub(super) fn note_seen(&self, state: &StateCopy) {
         let mut seen = self.disk.seen.borrow_mut();

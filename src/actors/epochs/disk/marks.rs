@@ -12,7 +12,7 @@ use kagero_store::{Revision, View};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::keeper::Keeper;
+use super::copy_writer::CopyWriter;
 
 const WRITER: Writer = Writer {
     user: "system:kagero:snapshots",
@@ -40,12 +40,12 @@ pub(super) struct Marks {
 
 impl Marks {
     /// Brings this node's mark up to date, and the warning about the other voters.
-    pub(super) fn exchange(&mut self, keeper: &Keeper) {
+    pub(super) fn exchange(&mut self, copy_writer: &CopyWriter) {
         if self.next_look > Some(Instant::now()) {
             return;
         }
-        let is_failing = keeper.disk.link.troubles().unkept.is_some();
-        let current = keeper.cluster_view.newest();
+        let is_failing = copy_writer.disk.link.troubles().unkept.is_some();
+        let current = copy_writer.cluster_view.newest();
         let Some(current) = current.filter(|it| (it.view.revision(), is_failing) != self.seen)
         else {
             return;
@@ -54,18 +54,18 @@ impl Marks {
         self.next_look = Some(Instant::now() + timers::GRID / 2);
         self.seen = (view.revision(), is_failing);
         let mut voters = voters.iter().filter_map(|id| current.contact(*id));
-        let failing =
-            voters.find(|it| it.name != keeper.node && is_marked(view, &it.name) == Some(true));
-        keeper.disk.link.troubles().unkept_elsewhere = failing.map(|it| warning(&it.name));
-        let mark = match is_marked(view, &keeper.node) {
+        let failing = voters
+            .find(|it| it.name != copy_writer.node && is_marked(view, &it.name) == Some(true));
+        copy_writer.disk.link.troubles().unkept_elsewhere = failing.map(|it| warning(&it.name));
+        let mark = match is_marked(view, &copy_writer.node) {
             Some(false) if is_failing => {
                 json!({"type": STATE_UNSAVED, "status": "True", "reason": "LocalSnapshotFailed"})
             }
             Some(true) if !is_failing => json!({"type": STATE_UNSAVED, "$patch": "delete"}),
             _ => return,
         };
-        let key = ObjectKey::new("", &keeper.node);
+        let key = ObjectKey::new("", &copy_writer.node);
         let patch = WRITER.merge_status::<Node>(&key, json!({"conditions": [mark]}));
-        keeper.submit.do_send(Submit(vec![patch]));
+        copy_writer.submit.do_send(Submit(vec![patch]));
     }
 }

@@ -15,7 +15,7 @@ use kagero_store::{Event, View};
 use tokio::time::{Instant, sleep_until};
 
 use super::changes::{Urgency, counts, urgency};
-use super::keeper::{COPY_INTERVAL, Keeper, RETRY_DELAY};
+use super::copy_writer::{COPY_INTERVAL, CopyWriter, RETRY_DELAY};
 use super::marks::{self, Marks};
 
 /// The last written state stays in memory, to find the changes. If this much of it is deleted, it is replaced at once.
@@ -66,17 +66,17 @@ pub(super) struct Pace {
 
 impl Pace {
     /// Runs until the node ends.
-    pub(super) async fn run(mut self, keeper: Keeper) {
+    pub(super) async fn run(mut self, copy_writer: CopyWriter) {
         loop {
             let is_awaited = tokio::select! {
                 biased;
-                () = keeper.disk.link.awaited.notified() => true,
+                () = copy_writer.disk.link.awaited.notified() => true,
                 () = sleep_until(timers::deadline(timers::GRID)) => false,
             };
-            self.report_journal(&keeper);
-            self.marks.exchange(&keeper);
-            let mut writer = keeper.disk.writer.lock().await;
-            let fingerprint = keeper.disk.objects.encryption_fingerprint();
+            self.report_journal(&copy_writer);
+            self.marks.exchange(&copy_writer);
+            let mut writer = copy_writer.disk.writer.lock().await;
+            let fingerprint = copy_writer.disk.objects.encryption_fingerprint();
             if self
                 .written
                 .take_if(|it| it.fingerprint != fingerprint)
@@ -88,31 +88,31 @@ impl Pace {
             if self.written.as_ref().is_some_and(is_old) {
                 writer.rest();
             }
-            if !is_awaited && !writer.is_compacting() && !self.has_work(&keeper) {
+            if !is_awaited && !writer.is_compacting() && !self.has_work(&copy_writer) {
                 continue;
             }
-            let Ok(Some(mut log)) = keeper.peer.send(GetWholeLog).await else {
+            let Ok(Some(mut log)) = copy_writer.peer.send(GetWholeLog).await else {
                 continue;
             };
             let (receipt, is_synced, has_new_voters) =
                 (log.receipt.take(), log.is_synced, log.has_new_voters);
             let state = self.compare(log, receipt.is_some()).await;
-            keeper.note_seen(&state);
+            copy_writer.note_seen(&state);
             if self.need > Urgency::None {
-                let mut status = keeper.status.borrow_mut();
+                let mut status = copy_writer.status.borrow_mut();
                 status.unsaved_since.get_or_insert_with(Instant::now);
             }
             let is_due = self.is_due(&state, receipt.is_some());
             let enters_epoch =
                 is_due && self.written.as_ref().map(|it| it.cluster) != Some(state.cluster);
             if is_due {
-                let mut result = keeper.take_over(&state).await;
-                if result.is_ok() && keeper.disk.keeps_copies() {
-                    result = writer.write(&keeper, &state, is_synced).await;
+                let mut result = copy_writer.take_over(&state).await;
+                if result.is_ok() && copy_writer.disk.keeps_copies() {
+                    result = writer.write(&copy_writer, &state, is_synced).await;
                 }
                 if result.is_ok() {
                     self.need = Urgency::None;
-                    keeper.status.borrow_mut().unsaved_since = None;
+                    copy_writer.status.borrow_mut().unsaved_since = None;
                     self.written = Some(Written {
                         at: Instant::now(),
                         cluster: state.cluster,
@@ -123,30 +123,30 @@ impl Pace {
                     });
                 }
                 self.write_failure = Failure::of(result);
-                self.report_disk(&keeper);
+                self.report_disk(&copy_writer);
             }
             let epoch = (has_new_voters || enters_epoch).then_some(state.cluster.epoch);
             if epoch.is_some() || self.record_failure.as_ref().is_some_and(Failure::may_retry) {
-                self.record_failure = Failure::of(keeper.remember_configuration(epoch).await);
-                self.report_disk(&keeper);
+                self.record_failure = Failure::of(copy_writer.remember_configuration(epoch).await);
+                self.report_disk(&copy_writer);
             }
             // Also after a failure, of which clients are warned: a disk must not keep the cluster down.
             if let Some(receipt) = receipt {
-                keeper.peer.do_send(receipt);
+                copy_writer.peer.do_send(receipt);
             }
             if self
                 .compaction_failure
                 .as_ref()
                 .is_none_or(Failure::may_retry)
             {
-                self.compaction_failure = Failure::of(writer.compact(&keeper).await);
-                self.report_disk(&keeper);
+                self.compaction_failure = Failure::of(writer.compact(&copy_writer).await);
+                self.report_disk(&copy_writer);
             }
         }
     }
 
-    fn has_work(&self, keeper: &Keeper) -> bool {
-        keeper.cluster_view.is(|current| {
+    fn has_work(&self, copy_writer: &CopyWriter) -> bool {
+        copy_writer.cluster_view.is(|current| {
             self.need > Urgency::None
                 || self.written.is_none()
                 || self.compaction_failure.is_some()
@@ -198,36 +198,39 @@ impl Pace {
     }
 
     /// Shows a failure to clients and in the status, and the first one of a series also in the log and as an Event.
-    fn report_disk(&self, keeper: &Keeper) {
+    fn report_disk(&self, copy_writer: &CopyWriter) {
         let failure = self
             .write_failure
             .as_ref()
             .or(self.compaction_failure.as_ref());
         {
-            let mut troubles = keeper.disk.link.troubles();
+            let mut troubles = copy_writer.disk.link.troubles();
             troubles.is_disk_full = failure.is_some();
             let is_unkept = self.write_failure.is_some() || self.record_failure.is_some();
-            troubles.unkept = is_unkept.then(|| marks::warning(&keeper.node));
+            troubles.unkept = is_unkept.then(|| marks::warning(&copy_writer.node));
         }
         let failure = failure.or(self.record_failure.as_ref());
         let problem = failure.map(|Failure { error, .. }| {
             format!("{error}. The last good copy stays, and is getting old: make room on that disk, or repair it")
         });
-        let earlier = std::mem::replace(&mut keeper.status.borrow_mut().problem, problem.clone());
+        let earlier = std::mem::replace(
+            &mut copy_writer.status.borrow_mut().problem,
+            problem.clone(),
+        );
         match (earlier, problem) {
-            (None, Some(problem)) => keeper.warn("LocalSnapshotFailed", &problem),
+            (None, Some(problem)) => copy_writer.warn("LocalSnapshotFailed", &problem),
             (Some(_), None) => tracing::info!("copies of the state are written again"),
             _ => {}
         }
     }
 
-    fn report_journal(&mut self, keeper: &Keeper) {
-        let problem = keeper.disk.journal_problem();
+    fn report_journal(&mut self, copy_writer: &CopyWriter) {
+        let problem = copy_writer.disk.journal_problem();
         match (
             std::mem::replace(&mut self.has_journal_failed, problem.is_some()),
             problem,
         ) {
-            (false, Some(problem)) => keeper.warn("JournalFailed", &problem),
+            (false, Some(problem)) => copy_writer.warn("JournalFailed", &problem),
             (true, None) => tracing::info!("the journal is written again"),
             _ => {}
         }

@@ -2,7 +2,7 @@
 
 use kagero_protocol::messages::SnapshotStatus;
 
-use super::keeper::{COPY_INTERVAL, CopyStatus};
+use super::copy_writer::{COPY_INTERVAL, CopyStatus};
 
 /// `own` describes the copies of the node that answers, if it keeps any. `keepers` is the number of members that keep
 /// copies, and `archive` the status of the object store, if there is one.

@@ -12,7 +12,7 @@ use kagero_env::objects::ObjectsError;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::keeper::{Keeper, RETRY_DELAY};
+use super::copy_writer::{CopyWriter, RETRY_DELAY};
 use super::segment::{self, Segment};
 use super::{BASE_SUFFIX, COPIES_FOLDER, Disk, FINAL_SUFFIX, PLAIN_SUFFIX, sequence_of};
 use crate::archive::{self, Header};
@@ -54,20 +54,20 @@ impl StateWriter {
     /// When this returns `Ok`, `state` survives a power cut.
     pub(super) async fn write(
         &mut self,
-        keeper: &Keeper,
+        copy_writer: &CopyWriter,
         state: &StateCopy,
         is_synced: bool,
     ) -> Result<(), ObjectsError> {
         if self.is_closed {
             return Ok(());
         }
-        match self.append(keeper, state, is_synced).await {
+        match self.append(copy_writer, state, is_synced).await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "writing a whole copy of the state instead"),
         }
         self.break_off();
-        let disk = &keeper.disk;
+        let disk = &copy_writer.disk;
         let sequence = disk.next_sequence();
         disk.make_room(state.cluster.id).await;
         let segment = Segment::create(disk, sequence, state).await?;
@@ -76,7 +76,7 @@ impl StateWriter {
         } else {
             PLAIN_SUFFIX
         };
-        let written = write_copy(keeper, sequence, suffix, state).await;
+        let written = write_copy(copy_writer, sequence, suffix, state).await;
         if written.is_ok() {
             self.segment = segment;
         } else if segment.is_some() {
@@ -92,7 +92,7 @@ impl StateWriter {
     /// Returns false if `state` needs a copy.
     async fn append(
         &mut self,
-        keeper: &Keeper,
+        copy_writer: &CopyWriter,
         state: &StateCopy,
         is_synced: bool,
     ) -> Result<bool, ObjectsError> {
@@ -101,16 +101,16 @@ impl StateWriter {
             .take()
             .filter(|it| it.state.cluster == state.cluster)
         {
-            let time_ms = keeper.clock.wall_time().as_millisecond();
+            let time_ms = copy_writer.clock.wall_time().as_millisecond();
             self.segment = segment
-                .append(&keeper.disk, state, time_ms, is_synced)
+                .append(&copy_writer.disk, state, time_ms, is_synced)
                 .await?;
         }
         Ok(self.segment.is_some())
     }
 
     /// Begins the next copy if it is due. Fails while the disk does not take it; appends then use up the reserved room.
-    pub(super) async fn compact(&mut self, keeper: &Keeper) -> Result<(), ObjectsError> {
+    pub(super) async fn compact(&mut self, copy_writer: &CopyWriter) -> Result<(), ObjectsError> {
         self.compaction.take_if(|it| it.task.is_finished());
         if let Some(compaction) = &self.compaction {
             return compaction.problem.borrow().clone().map_or(Ok(()), Err);
@@ -118,18 +118,18 @@ impl StateWriter {
         let Some(segment) = self.segment.as_ref().filter(|it| it.is_copy_due()) else {
             return Ok(());
         };
-        let (keeper, state) = (keeper.clone(), segment.state.clone());
-        let sequence = keeper.disk.next_sequence();
-        keeper.disk.make_room(state.cluster.id).await;
-        self.segment = Segment::create(&keeper.disk, sequence, &state).await?;
+        let (copy_writer, state) = (copy_writer.clone(), segment.state.clone());
+        let sequence = copy_writer.disk.next_sequence();
+        copy_writer.disk.make_room(state.cluster.id).await;
+        self.segment = Segment::create(&copy_writer.disk, sequence, &state).await?;
         let problem = Rc::new(RefCell::new(None));
         let reported = problem.clone();
         let task = kagero_env::task::spawn(async move {
-            while let Err(error) = write_copy(&keeper, sequence, BASE_SUFFIX, &state).await {
+            while let Err(error) = write_copy(&copy_writer, sequence, BASE_SUFFIX, &state).await {
                 reported.replace(Some(error));
                 sleep(RETRY_DELAY).await;
                 let unconfirmed = vec![copy_name(sequence, state.cluster.id, BASE_SUFFIX)];
-                keeper.disk.remove_old(Ok(unconfirmed), 0).await;
+                copy_writer.disk.remove_old(Ok(unconfirmed), 0).await;
             }
         });
         self.compaction = Some(Compaction { task, problem });
@@ -144,14 +144,14 @@ impl StateWriter {
     /// Writes the last state as a copy, which earlier releases can read too. Returns false if only the reserved room took it.
     pub(super) async fn close(
         &mut self,
-        keeper: &Keeper,
+        copy_writer: &CopyWriter,
         state: &StateCopy,
     ) -> Result<bool, ObjectsError> {
         (self.is_closed, self.compaction) = (true, None);
-        let sequence = keeper.disk.next_sequence();
-        keeper.disk.make_room(state.cluster.id).await;
-        let result = match write_copy(keeper, sequence, FINAL_SUFFIX, state).await {
-            Err(error) if self.append(keeper, state, true).await? => {
+        let sequence = copy_writer.disk.next_sequence();
+        copy_writer.disk.make_room(state.cluster.id).await;
+        let result = match write_copy(copy_writer, sequence, FINAL_SUFFIX, state).await {
+            Err(error) if self.append(copy_writer, state, true).await? => {
                 tracing::warn!(%error, "the last changes are in the reserved room instead");
                 Ok(false)
             }
@@ -167,22 +167,22 @@ pub(super) fn copy_name(sequence: u64, cluster: u64, suffix: &str) -> String {
 }
 
 async fn write_copy(
-    keeper: &Keeper,
+    copy_writer: &CopyWriter,
     sequence: u64,
     suffix: &str,
     state: &StateCopy,
 ) -> Result<(), ObjectsError> {
     // The reader of a copy without a record must guess the voters.
-    if keeper.disk.recorded_epoch().await.is_none() {
-        keeper.remember_configuration(None).await?;
+    if copy_writer.disk.recorded_epoch().await.is_none() {
+        copy_writer.remember_configuration(None).await?;
     }
-    let header = Header::of(state, keeper.clock.wall_time(), &keeper.node);
+    let header = Header::of(state, copy_writer.clock.wall_time(), &copy_writer.node);
     let body = encode(state.snapshot.clone()).await;
     let pieces = match suffix {
         BASE_SUFFIX => archive::encode_base(&header, body),
         _ => archive::encode(&header, body),
     };
-    keeper
+    copy_writer
         .disk
         .create(&copy_name(sequence, state.cluster.id, suffix), pieces)
         .await

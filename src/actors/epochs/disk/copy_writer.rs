@@ -1,4 +1,4 @@
-//! [`Keeper`] keeps a node's [`Disk`] up to date.
+//! [`CopyWriter`] keeps a node's [`Disk`] up to date.
 //!
 //! The members are written whenever they change. A copy of the state is written when the node gets a replica or enters
 //! an epoch, when the secret changes, and at a clean stop. `pace.rs` writes the changes in between.
@@ -48,7 +48,7 @@ pub struct CopyStatus {
 
 /// Writes a node's files. Cheap to clone.
 #[derive(Clone)]
-pub struct Keeper {
+pub struct CopyWriter {
     /// The files.
     pub disk: Disk,
     /// This node's name.
@@ -73,7 +73,7 @@ pub struct Keeper {
     pub status: Rc<RefCell<CopyStatus>>,
 }
 
-impl Keeper {
+impl CopyWriter {
     /// Keeps the files up to date until the node ends.
     pub fn start(&self) {
         kagero_env::task::spawn(self.clone().keep_members());
