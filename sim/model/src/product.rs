@@ -1,4 +1,4 @@
-//! Calls the product's deciding functions, as the actor in `joiner.rs`, `restore_plan.rs` and `unaided.rs` do.
+//! Calls the product's deciding functions, as the actor in `joiner.rs`, `restorer.rs` and `unaided.rs` do.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

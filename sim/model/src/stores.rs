@@ -1,6 +1,6 @@
 //! A model of its own: two machines that cannot reach each other share an object store. Each is a cluster of one voter.
 //!
-//! The product's [`Lineage`] decides. The order of the calls is that of `restore_plan/loading.rs` and `ownership.rs`.
+//! The product's [`Lineage`] decides. The order of the calls is that of `restorer/loading.rs` and `ownership.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

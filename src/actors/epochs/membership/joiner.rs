@@ -25,7 +25,7 @@ pub use leader_contact::{FoundByLeader, SessionChanged};
 use phases::{Effect, Facts, Input, JoinerCore, Outcome, Setup};
 use rand::RngCore;
 use restore::RestoreState;
-use restore_plan::LoadedArchive;
+use restorer::LoadedArchive;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -40,7 +40,7 @@ mod next_action;
 pub mod phases;
 pub mod precautions;
 pub mod restore;
-mod restore_plan;
+mod restorer;
 pub mod reunion;
 mod round;
 pub mod standing;

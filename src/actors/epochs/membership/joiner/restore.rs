@@ -1,4 +1,4 @@
-//! Does the slow work of a restore for the joiner: `founding.rs` decides when, and `restore_plan.rs` has the steps.
+//! Does the slow work of a restore for the joiner: `founding.rs` decides when, and `restorer.rs` has the steps.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use kagero_env::cloud::Cloud;
 use super::Joiner;
 use super::founding::Failure;
 use super::phases::{Identities, Outcome, Stores};
-use super::restore_plan::{LoadedArchive, RestorePlanner};
+use super::restorer::{LoadedArchive, Restorer};
 use super::reunion::Reunion;
 use crate::archive::Archive;
 
@@ -94,20 +94,20 @@ impl Joiner {
     }
 
     pub(super) fn load(&self, reunion: Option<Reunion>, ctx: &mut Context<Self>) {
-        let planner = self.planner();
+        let restorer = self.restorer();
         let is_retry = self.core.retries.failure().is_some();
-        if let Some(archive) = planner.archive.as_ref().filter(|_| !is_retry) {
+        if let Some(archive) = restorer.archive.as_ref().filter(|_| !is_retry) {
             tracing::info!(archive = archive.url(), "reading the archive");
         }
         self.spawn(ctx, async move {
-            Outcome::Loaded(planner.load(reunion.as_ref()).await.map_err(Failure::from))
+            Outcome::Loaded(restorer.load(reunion.as_ref()).await.map_err(Failure::from))
         });
     }
 
     pub(super) fn survey(&self, loaded: LoadedArchive, ctx: &mut Context<Self>) {
-        let (planner, round) = (self.planner(), self.round());
+        let (restorer, round) = (self.restorer(), self.round());
         self.spawn(ctx, async move {
-            let seeds = match planner.survey(&loaded).await {
+            let seeds = match restorer.survey(&loaded).await {
                 Ok(()) => Ok(round.ask().await.identities),
                 Err(error) => Err(error.into()),
             };
@@ -122,9 +122,9 @@ impl Joiner {
         reunion: Option<Reunion>,
         ctx: &mut Context<Self>,
     ) {
-        let planner = self.planner();
+        let restorer = self.restorer();
         self.spawn(ctx, async move {
-            let new_epoch = planner.claim(loaded, &seeds, reunion.as_ref()).await;
+            let new_epoch = restorer.claim(loaded, &seeds, reunion.as_ref()).await;
             Outcome::Claimed(new_epoch.map_err(Failure::from))
         });
     }
@@ -140,9 +140,9 @@ impl Joiner {
         restore_state.expect("the core restores only after `with_archive` has named its stores")
     }
 
-    fn planner(&self) -> RestorePlanner {
+    fn restorer(&self) -> Restorer {
         let restore_state = self.restore_state();
-        RestorePlanner {
+        Restorer {
             archive: restore_state.archive.clone(),
             // Another cluster's state is no more a substitute for a missing copy than an empty one.
             restore_from: restore_state

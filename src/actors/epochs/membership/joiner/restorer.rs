@@ -1,11 +1,11 @@
-//! [`RestorePlanner`] does the slow steps of a restore outside of the joiner's actor. It loads the newest snapshot from
+//! [`Restorer`] does the slow steps of a restore outside of the joiner's actor. It loads the newest snapshot from
 //! the archive (an object store) or from this node's disk, asks other nodes whether they have a newer state, and claims the next epoch
 //! (generation of the cluster).
 //!
-//! Loading may take minutes, so it comes first. Then the planner asks the nodes that the archive lists, and after them
+//! Loading may take minutes, so it comes first. Then the restorer asks the nodes that the archive lists, and after them
 //! the seeds (the nodes in `--seeds`). Claiming (reserving the epoch in the archive) comes last, so that a claimed
 //! epoch is almost always started. A majority of the voters with their state goes on without an archive that fails.
-//! Otherwise the planner fails, because waiting loses no data.
+//! Otherwise the restorer fails, because waiting loses no data.
 
 mod loading;
 
@@ -44,7 +44,7 @@ use crate::disk::{Disk, position_of};
 
 /// Why no cluster can be started from the archive.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RestorePlanError {
+pub(super) enum RestoreError {
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     #[error("no cluster is formed: {0}")]
@@ -115,12 +115,12 @@ pub(super) enum RestorePlanError {
     },
 }
 
-impl From<RestorePlanError> for Failure {
-    fn from(error: RestorePlanError) -> Self {
+impl From<RestoreError> for Failure {
+    fn from(error: RestoreError) -> Self {
         let message = error.to_string();
         match error {
-            RestorePlanError::ArchiveChanged => Self::ArchiveChanged(message),
-            RestorePlanError::ClaimLost { .. } => Self::ClaimLost(message),
+            RestoreError::ArchiveChanged => Self::ArchiveChanged(message),
+            RestoreError::ClaimLost { .. } => Self::ClaimLost(message),
             _ => Self::Other(message),
         }
     }
@@ -171,9 +171,9 @@ impl Loaded for LoadedArchive {
 
 impl LoadedArchive {
     /// Passes over a failure of the archive, if the restore can do without it. The leader then claims the epoch later.
-    fn tolerate(&self, result: Result<(), RestorePlanError>) -> Result<(), RestorePlanError> {
+    fn tolerate(&self, result: Result<(), RestoreError>) -> Result<(), RestoreError> {
         match result {
-            Err(RestorePlanError::Archive(error)) if self.has_majority => {
+            Err(RestoreError::Archive(error)) if self.has_majority => {
                 tracing::warn!(%error, "going on without the object store");
                 Ok(())
             }
@@ -194,7 +194,7 @@ impl LoadedArchive {
 }
 
 /// Reads the archive, asks other nodes, and claims an epoch.
-pub(super) struct RestorePlanner {
+pub(super) struct Restorer {
     pub(super) archive: Option<Archive>,
     pub(super) restore_from: Option<Archive>,
     pub(super) disk: Option<Disk>,
@@ -206,7 +206,7 @@ pub(super) struct RestorePlanner {
     pub(super) rpc_client: Addr<RpcClient>,
 }
 
-impl RestorePlanner {
+impl Restorer {
     /// The archive, unless the restore leaves it out.
     fn archive_for(&self, loaded: &LoadedArchive) -> Option<Archive> {
         let archive = self.archive.clone().filter(|_| loaded.left_out.is_none())?;
@@ -219,7 +219,7 @@ impl RestorePlanner {
 
     /// Checks that the archive has not changed since it was loaded, and that no node that the snapshot or the archive
     /// lists still has a newer state.
-    pub(super) async fn survey(&self, loaded: &LoadedArchive) -> Result<(), RestorePlanError> {
+    pub(super) async fn survey(&self, loaded: &LoadedArchive) -> Result<(), RestoreError> {
         let snapshot = loaded.snapshot.as_ref().filter(|_| !loaded.is_trial);
         let view = snapshot.map(|snapshot| snapshot.store.view());
         let mut nodes = view.map_or_default(|view| listed_nodes(&view, std::iter::empty()));
@@ -231,7 +231,7 @@ impl RestorePlanner {
                 if claims.latest != loaded_epoch
                     || archive.newest_snapshot_name().await? != loaded.newest_name
                 {
-                    return Err(RestorePlanError::ArchiveChanged);
+                    return Err(RestoreError::ArchiveChanged);
                 }
                 if let Some(cluster) = loaded.cluster() {
                     let node_list = archive.newest_node_list(cluster.id).await?;
@@ -249,7 +249,7 @@ impl RestorePlanner {
             .filter(|_| loaded.remembered.is_some())
             .map(|found| position_of(&found.header));
         match find_survivor(&self.rpc_client, self.config.id, (cluster.id, saved), nodes).await {
-            Some(node) => Err(RestorePlanError::SurvivorFound { node }),
+            Some(node) => Err(RestoreError::SurvivorFound { node }),
             None => Ok(()),
         }
     }
@@ -260,7 +260,7 @@ impl RestorePlanner {
         loaded: LoadedArchive,
         seeds: &BTreeMap<String, Identity>,
         reunion: Option<&Reunion>,
-    ) -> Result<NewEpoch, RestorePlanError> {
+    ) -> Result<NewEpoch, RestoreError> {
         let mut claim = self.next_claim(&loaded, seeds);
         if let Some(reunion) = reunion {
             claim.epoch = claim.epoch.max(reunion.latest.epoch.saturating_add(1));
@@ -313,14 +313,12 @@ impl RestorePlanner {
         &self,
         voters: &[ListedNode],
         answers: &BTreeMap<String, Identity>,
-    ) -> Result<(), RestorePlanError> {
+    ) -> Result<(), RestoreError> {
         let silent = self.not_gone(voters).await;
         if silent.is_empty() {
             return Ok(());
         }
-        Err(RestorePlanError::VotersSilent(waiting_for(
-            &silent, answers,
-        )))
+        Err(RestoreError::VotersSilent(waiting_for(&silent, answers)))
     }
 
     /// Gets the backing of every node that has reported its memory, this one included.
@@ -328,7 +326,7 @@ impl RestorePlanner {
         &self,
         epoch: u64,
         answers: &BTreeMap<String, Identity>,
-    ) -> Result<(), RestorePlanError> {
+    ) -> Result<(), RestoreError> {
         let backing = Backing {
             epoch,
             founder: self.config.id,
@@ -350,7 +348,7 @@ impl RestorePlanner {
         if let (Some(disk), Some(own)) = (&self.disk, backers.remove(&self.config.id)) {
             let seen = own.memory.and_then(|it| it.remembered.backing.as_ref());
             disk.back(seen, backing.clone())
-                .ok_or(RestorePlanError::OtherAttempt)?
+                .ok_or(RestoreError::OtherAttempt)?
                 .await;
         }
         Ok(backing::collect(&self.rpc_client, &backing, backers).await?)
@@ -360,15 +358,15 @@ impl RestorePlanner {
         archive: &Archive,
         latest: Option<u64>,
         claim: &Claim,
-    ) -> Result<(), RestorePlanError> {
+    ) -> Result<(), RestoreError> {
         let stored_claim = archive.claim_after(latest, claim).await?;
         if stored_claim.claimant == claim.claimant && stored_claim != *claim {
             // The stored claim is from an earlier attempt that this process abandoned. The claim must not be used:
             // other nodes may have seen that this node was not starting the epoch, and claimed the next one.
-            return Err(RestorePlanError::ArchiveChanged);
+            return Err(RestoreError::ArchiveChanged);
         }
         if stored_claim.claimant != claim.claimant {
-            return Err(RestorePlanError::ClaimLost {
+            return Err(RestoreError::ClaimLost {
                 node: stored_claim.node,
                 epoch: stored_claim.epoch,
             });
@@ -494,7 +492,7 @@ mod tests {
 
     use super::*;
 
-    fn planner(bucket: &MemoryObjectStore) -> RestorePlanner {
+    fn restorer(bucket: &MemoryObjectStore) -> Restorer {
         let config = JoinerConfig {
             id: PeerId(1),
             contact: contact(1),
@@ -502,7 +500,7 @@ mod tests {
             init: false,
             voters_wanted: 3,
         };
-        RestorePlanner {
+        Restorer {
             archive: Some(Archive::new(bucket.as_objects())),
             restore_from: None,
             disk: None,
@@ -523,7 +521,7 @@ mod tests {
     #[actix::test]
     async fn the_claim_of_an_abandoned_attempt_starts_no_epoch() {
         let bucket = MemoryObjectStore::default();
-        let abandoned_claim = planner(&bucket).next_claim(&empty_archive(), &BTreeMap::new());
+        let abandoned_claim = restorer(&bucket).next_claim(&empty_archive(), &BTreeMap::new());
         let time = "2026-11-22T00:00:00Z".to_owned();
         let archive = Archive::new(bucket.as_objects());
         archive
@@ -533,13 +531,13 @@ mod tests {
             })
             .await
             .unwrap();
-        let retry = planner(&bucket);
+        let retry = restorer(&bucket);
         let claimed = retry.claim(empty_archive(), &BTreeMap::new(), None).await;
         assert!(
-            matches!(claimed, Err(RestorePlanError::ArchiveChanged)),
+            matches!(claimed, Err(RestoreError::ArchiveChanged)),
             "{claimed:?}"
         );
-        let planner_with_empty_archive = planner(&MemoryObjectStore::default());
+        let planner_with_empty_archive = restorer(&MemoryObjectStore::default());
         let claimed = planner_with_empty_archive
             .claim(empty_archive(), &BTreeMap::new(), None)
             .await;

@@ -6,7 +6,7 @@
 use kagero_raft::Position;
 use rand::RngCore;
 
-use super::{Loaded, LoadedArchive, RestorePlanError, RestorePlanner, Reunion, dead_epoch};
+use super::{Loaded, LoadedArchive, RestoreError, Restorer, Reunion, dead_epoch};
 use crate::archive::lineage::{Kin, Lineage};
 use crate::archive::ownership::{Contender, OwnershipError, is_by};
 use crate::archive::{Archive, ArchiveError, Claim, FoundSnapshot, SnapshotName};
@@ -19,14 +19,14 @@ fn position(snapshot: Option<&FoundSnapshot>) -> Option<Position> {
     snapshot.map(|found| position_of(&found.header))
 }
 
-impl RestorePlanner {
+impl Restorer {
     /// Loads the newest state.
     pub(in super::super) async fn load(
         &self,
         reunion: Option<&Reunion>,
-    ) -> Result<LoadedArchive, RestorePlanError> {
+    ) -> Result<LoadedArchive, RestoreError> {
         if !self.config.contact.may_vote {
-            return Err(RestorePlanError::NoVoter);
+            return Err(RestoreError::NoVoter);
         }
         let mut loaded = LoadedArchive::default();
         let (Some(reunion), Some(disk)) = (reunion, &self.disk) else {
@@ -48,7 +48,7 @@ impl RestorePlanner {
                 .load_archive(&mut loaded, Some(reunion), copy.as_ref())
                 .await
             {
-                Err(RestorePlanError::Archive(ArchiveError::Objects(_))) if attempts_left > 0 => {}
+                Err(RestoreError::Archive(ArchiveError::Objects(_))) if attempts_left > 0 => {}
                 result => break result,
             }
         };
@@ -58,13 +58,13 @@ impl RestorePlanner {
         let is_ahead = archived >= reunion.newest_copy && epoch(archived) == epoch(own);
         if disk.memory().copy.map(|copy| copy.position) < reunion.newest_copy && !is_ahead {
             disk.forget_archived();
-            return Err(RestorePlanError::NotNewest);
+            return Err(RestoreError::NotNewest);
         }
         if let Err(error) = result {
             let url = &loaded.url;
             let reason = match error {
                 error if !loaded.has_majority => return Err(error),
-                RestorePlanError::Archive(error) => {
+                RestoreError::Archive(error) => {
                     format!("{url} at that time, which may have had a newer state: {error}")
                 }
                 _ => format!("{url} at that time: it held another history"),
@@ -76,17 +76,17 @@ impl RestorePlanner {
         let is_outdated =
             own >= archived || archived.is_some_and(|it| it.epoch < reunion.dead_epoch);
         if is_outdated && skipped.lacks_secret {
-            return Err(RestorePlanError::NoReadableCopy(skipped.lines));
+            return Err(RestoreError::NoReadableCopy(skipped.lines));
         }
         if own >= archived {
             if copy.is_some() && skipped.has_gap && !reunion.accepts_gap {
-                return Err(RestorePlanError::ChangesLost(skipped.lines));
+                return Err(RestoreError::ChangesLost(skipped.lines));
             }
             (loaded.snapshot, loaded.source) = (copy, source);
             loaded.url = place.unwrap_or_else(|| disk.url().to_owned());
         }
         if loaded.snapshot.is_none() && !reunion.unreadable.is_empty() {
-            return Err(RestorePlanError::NoReadableCopy(reunion.unreadable.clone()));
+            return Err(RestoreError::NoReadableCopy(reunion.unreadable.clone()));
         }
         self.load_trial(&mut loaded).await?;
         Ok(loaded)
@@ -98,7 +98,7 @@ impl RestorePlanner {
         loaded: &mut LoadedArchive,
         reunion: Option<&Reunion>,
         copy: Option<&FoundSnapshot>,
-    ) -> Result<(), RestorePlanError> {
+    ) -> Result<(), RestoreError> {
         let Some(archive) = &self.archive_for(loaded) else {
             return Ok(());
         };
@@ -113,7 +113,7 @@ impl RestorePlanner {
         if let Some(archived) = claimed.or(loaded.newest_name.map(|name| name.cluster))
             && let Some(on_disk) = reunion.map(|it| it.latest.id).filter(|id| *id != archived)
         {
-            return Err(RestorePlanError::OtherClusterArchived {
+            return Err(RestoreError::OtherClusterArchived {
                 on_disk,
                 archived,
                 url,
@@ -130,7 +130,7 @@ impl RestorePlanner {
             None => Ok(None),
         };
         let verdict = verdict.map_err(|error| match error {
-            OwnershipError::Archive(error) => RestorePlanError::from(error),
+            OwnershipError::Archive(error) => RestoreError::from(error),
             OwnershipError::ClaimRefused(refused) => refused.into(),
         })?;
         let kin = verdict.as_ref().map(|(kin, _)| *kin);
@@ -153,7 +153,7 @@ impl RestorePlanner {
             let claim = archive.claim_of(*epoch).await?;
             self.ensure_is_over(archive, &claim, reunion).await?;
             if !is_by(&claim, &self.config.contact) && !archive.orders_claims().await? {
-                return Err(RestorePlanError::Unordered(url));
+                return Err(RestoreError::Unordered(url));
             }
         }
         let newest = loaded.newest_name.map(
@@ -184,20 +184,20 @@ impl RestorePlanner {
             let node_list = archive.newest_node_list(claim.cluster).await?;
             loaded.rivals = node_list.map_or_default(|list| list.nodes);
             let (node, epoch) = (claim.node, claim.epoch);
-            return Err(RestorePlanError::Forked { url, node, epoch });
+            return Err(RestoreError::Forked { url, node, epoch });
         }
         loaded.snapshot = snapshot;
         Ok(())
     }
 
     /// If the cluster has no state, takes that of `restore-from` under another cluster id.
-    async fn load_trial(&self, loaded: &mut LoadedArchive) -> Result<(), RestorePlanError> {
+    async fn load_trial(&self, loaded: &mut LoadedArchive) -> Result<(), RestoreError> {
         let Some(other) = self.restore_from.as_ref().filter(|_| loaded.is_empty()) else {
             return Ok(());
         };
         let url = other.url().to_owned();
         let Some(mut snapshot) = other.newest_snapshot(None).await? else {
-            return Err(RestorePlanError::NothingToCopy(url));
+            return Err(RestoreError::NothingToCopy(url));
         };
         let new_id = || self.entropy.clone().next_u64();
         snapshot.header.cluster = loaded.cluster().map_or_else(new_id, |own| own.id);
@@ -212,7 +212,7 @@ impl RestorePlanner {
         archive: &Archive,
         claim: &Claim,
         reunion: Option<&Reunion>,
-    ) -> Result<(), RestorePlanError> {
+    ) -> Result<(), RestoreError> {
         let (seeds, own) = (&self.config.seeds, &self.config.contact.address);
         let Err(refusal) = claim.check_may_bootstrap(seeds, own) else {
             return Ok(());
