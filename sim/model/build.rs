@@ -20,7 +20,7 @@ const MODULES: [(&str, &str, &str); 9] = [
     (JOINER, "founding", JOINER_FOLDER),
     (JOINER, "next_action", JOINER_FOLDER),
     (JOINER, "phases", JOINER_FOLDER),
-    (JOINER, "reunion", JOINER_FOLDER),
+    (JOINER, "restore_plan", JOINER_FOLDER),
     (JOINER, "waiting", JOINER_FOLDER),
     ("crate", "product", "src"),
 ];
@@ -39,7 +39,7 @@ struct Mutant {
 const MUTANTS: [Mutant; 17] = [
     Mutant {
         name: "a restore trusts an epoch whose state no disk has",
-        module: "reunion",
+        module: "restore_plan",
         right: "newest_state.epoch < members.position.epoch",
         wrong: "false",
         breaks: "POWER_CUTS",
@@ -104,7 +104,7 @@ const MUTANTS: [Mutant; 17] = [
     Mutant {
         name: "a founder never claims its epoch",
         module: "founding",
-        right: "reunion.founder.0 == self.config.id",
+        right: "plan.founder.0 == self.config.id",
         wrong: "false",
         breaks: "GOES_ON",
         bounds: "voters=1 faults=1 attempts=1",
@@ -119,7 +119,7 @@ const MUTANTS: [Mutant; 17] = [
     },
     Mutant {
         name: "a restore takes any copy for whole",
-        module: "reunion",
+        module: "restore_plan",
         right: "copy.is_final && copy.position >= members.position",
         wrong: "true",
         breaks: "HONEST",
@@ -127,7 +127,7 @@ const MUTANTS: [Mutant; 17] = [
     },
     Mutant {
         name: "a restore ignores the outgoing voters",
-        module: "reunion",
+        module: "restore_plan",
         right: "members.is_quorum(|voter| copy_of(voter).is_some())",
         wrong: "members.voters.iter().all(|voter| copy_of(voter).is_some())",
         breaks: "NO_FORK",
@@ -151,7 +151,7 @@ const MUTANTS: [Mutant; 17] = [
     },
     Mutant {
         name: "a restore ignores a backing",
-        module: "reunion",
+        module: "restore_plan",
         right: "backing.epoch > members.position.epoch",
         wrong: "false",
         breaks: "NO_REUSE",
@@ -159,7 +159,7 @@ const MUTANTS: [Mutant; 17] = [
     },
     Mutant {
         name: "a node backs whoever asks",
-        module: "reunion",
+        module: "restore_plan",
         right: "remembered.backing.as_ref() == seen",
         wrong: "true",
         breaks: "NO_REUSE",

@@ -1,5 +1,5 @@
 //! What nodes tell each other while they stop, and while they wait for a cluster: what their disks remember, and whom
-//! they allow to begin the next epoch. `membership/joiner/reunion.rs` decides from this who restores a cluster.
+//! they allow to begin the next epoch. `membership/joiner/restore_plan.rs` decides from this who restores a cluster.
 
 use std::collections::BTreeSet;
 

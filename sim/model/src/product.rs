@@ -11,7 +11,7 @@ use kagero_epochs::membership::joiner::founding::Loaded;
 use kagero_epochs::membership::joiner::phases::{
     self, Effect, Facts, Identities, Input, JoinerCore, Outcome, Setup, Stores,
 };
-use kagero_epochs::membership::joiner::reunion::{self, Reunion};
+use kagero_epochs::membership::joiner::restore_plan::{self, RestorePlan};
 use kagero_epochs::recovery::continuation::{self, Testimony, Verdict};
 use kagero_protocol::recovery::Promise;
 use kagero_protocol::standing::Remembered;
@@ -45,7 +45,7 @@ impl Loaded for OwnCopy {
         false
     }
 
-    fn is_for(&self, _: Option<&Reunion>) -> bool {
+    fn is_for(&self, _: Option<&RestorePlan>) -> bool {
         true
     }
 }
@@ -126,28 +126,28 @@ fn restore(nodes: &Nodes, answers: &[Answer]) -> Option<Decision> {
         .iter()
         .filter(|it| backers.has(it.id) && !it.is_founding);
     let run = |own: &Answer| run_joiner(nodes, own, &identities);
-    let Some(Effect::Claim(_, _, Some(reunion))) = idle.find_map(run) else {
+    let Some(Effect::Claim(_, _, Some(plan))) = idle.find_map(run) else {
         let bystanders = answers.iter().filter(|it| !backers.has(it.id));
         let ending = bystanders.filter(|it| matches!(run(it), Some(Effect::Exit(_))));
         let ending: Processes = ending.map(|it| it.id).collect();
         return (!ending.is_empty()).then_some(Decision::StepAside(ending));
     };
-    let (founder, _) = reunion.founder;
-    let end = end(reunion.newest_copy.unwrap_or_default());
+    let (founder, _) = plan.founder;
+    let end = end(plan.newest_copy.unwrap_or_default());
     // A former member with a newer log stops the restore (`survivors.rs`).
     let mut summaries = answers.iter().filter_map(|it| it.summary);
     let is_newest = end.index > 0 && summaries.all(|it| it.end <= end);
     is_newest.then_some(Decision::Begin(Plan {
         coordinator: id(founder),
         grant: Grant {
-            epoch: reunion.latest.epoch as u8 + 1,
+            epoch: plan.latest.epoch as u8 + 1,
             to: id(founder),
         },
         end,
         backers,
         survivors: Processes::default(),
-        is_lossless: reunion.is_lossless,
-        is_intact: reunion.is_intact,
+        is_lossless: plan.is_lossless,
+        is_intact: plan.is_intact,
     }))
 }
 
@@ -226,7 +226,7 @@ fn may_back(nodes: &Nodes, given: Option<Grant>, seen: Option<Grant>) -> bool {
         backing: given.map(|it| nodes.backing(it)),
         ..Remembered::default()
     };
-    reunion::may_back(&remembered, seen.map(|it| nodes.backing(it)).as_ref())
+    restore_plan::may_back(&remembered, seen.map(|it| nodes.backing(it)).as_ref())
 }
 
 fn may_promise(epoch: u8, given: Option<Grant>, asked: Grant) -> bool {

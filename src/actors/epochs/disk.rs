@@ -30,7 +30,7 @@ use self::reading::{Found, Source};
 use self::writing::StateWriter;
 use crate::archive::lineage::Lineage;
 use crate::archive::{self, Header, ListedNode, SnapshotName};
-use crate::membership::joiner::reunion::may_back;
+use crate::membership::joiner::restore_plan::may_back;
 
 pub mod changes;
 pub mod copy_writer;

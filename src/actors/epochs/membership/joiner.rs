@@ -3,7 +3,7 @@
 //! A new cluster is bootstrapped only with `--init`, or if all seeds respond, no seed is in a cluster, and no leader
 //! connects for a while. The seed with the lowest address does the bootstrap. If two seeds have the same name, each
 //! seed only logs an error, because only the operator knows which name is wrong. If a node remembers a cluster on its
-//! disk, that cluster is restored instead (`joiner/reunion.rs`). After joining, the joiner keeps this
+//! disk, that cluster is restored instead (`joiner/restore_plan.rs`). After joining, the joiner keeps this
 //! *incarnation* (this process of the node) registered: after a while without a leader, it asks for admission again.
 //!
 //! `joiner/phases.rs` decides all this. The actor gives it the time and the events, and performs its effects.
@@ -40,8 +40,8 @@ mod next_action;
 pub mod phases;
 pub mod precautions;
 pub mod restore;
+pub mod restore_plan;
 mod restorer;
-pub mod reunion;
 mod round;
 pub mod standing;
 mod survivors;
@@ -300,9 +300,9 @@ impl Joiner {
                 let replies = invite(new_cluster, seeds);
                 self.spawn(ctx, async { Outcome::Invited(replies.await) });
             }
-            Effect::Load(reunion) => self.load(reunion, ctx),
+            Effect::Load(plan) => self.load(plan, ctx),
             Effect::Survey(loaded) => self.survey(loaded, ctx),
-            Effect::Claim(loaded, seeds, reunion) => self.claim(loaded, seeds, reunion, ctx),
+            Effect::Claim(loaded, seeds, plan) => self.claim(loaded, seeds, plan, ctx),
             Effect::Forward(new_cluster, seeds) => {
                 let replies = invite(new_cluster, seeds);
                 ctx.spawn(async { drop(replies.await) }.into_actor(self));

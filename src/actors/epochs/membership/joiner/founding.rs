@@ -24,7 +24,7 @@ use super::super::formation::{BootstrapReplies, all_have_answered, first_configu
 use super::BootstrapRefused;
 use super::next_action::Action;
 use super::phases::{Effect, Facts, Identities, JoinerCore, NewCluster, Phase, Turn};
-use super::reunion::Reunion;
+use super::restore_plan::RestorePlan;
 
 /// The delay before retrying the archive after a failure. The delay must exceed a second, because two claims of the
 /// same process differ only in their timestamps, which are whole seconds.
@@ -39,7 +39,7 @@ pub trait Loaded {
     /// Whether there is no state to restore.
     fn is_empty(&self) -> bool;
     /// Whether it was loaded, and checked, for the same restore.
-    fn is_for(&self, reunion: Option<&Reunion>) -> bool;
+    fn is_for(&self, plan: Option<&RestorePlan>) -> bool;
 }
 
 /// The epoch that this node begins after a successful claim.
@@ -287,24 +287,23 @@ impl<L: Loaded> JoinerCore<L> {
     /// there is nothing to restore from.
     pub(super) fn restore(
         &mut self,
-        reunion: Option<Reunion>,
+        plan: Option<RestorePlan>,
         turn: &mut Turn<L>,
     ) -> Option<Phase> {
         let (stores, now) = (self.setup.stores?, turn.facts.now);
-        if !stores.has_archive && !stores.has_other && reunion.is_none() {
+        if !stores.has_archive && !stores.has_other && plan.is_none() {
             return None;
         }
         if now < self.retries.not_before {
             return Some(Phase::Idle);
         }
-        let is_usable = |(loaded, at): &(L, Duration)| {
-            now < *at + LOADED_TTL && loaded.is_for(reunion.as_ref())
-        };
+        let is_usable =
+            |(loaded, at): &(L, Duration)| now < *at + LOADED_TTL && loaded.is_for(plan.as_ref());
         Some(match self.loaded.take().filter(is_usable) {
             Some((loaded, loaded_at)) => {
                 turn.start(Effect::Survey(loaded), Phase::Surveying { loaded_at })
             }
-            None => turn.start(Effect::Load(reunion), Phase::Loading),
+            None => turn.start(Effect::Load(plan), Phase::Loading),
         })
     }
 
@@ -337,12 +336,12 @@ impl<L: Loaded> JoinerCore<L> {
                 return self.fail(&failure, RETRY_DELAY, now);
             }
         };
-        let (is_founder, reunion) = match self.next_action(&seeds, turn.facts) {
+        let (is_founder, plan) = match self.next_action(&seeds, turn.facts) {
             Action::Bootstrap | Action::BootstrapAlone => (true, None),
-            Action::Restore(reunion) => (reunion.founder.0 == self.config.id, Some(reunion)),
+            Action::Restore(plan) => (plan.founder.0 == self.config.id, Some(plan)),
             _ => (false, None),
         };
-        if !is_founder || !loaded.is_for(reunion.as_ref()) {
+        if !is_founder || !loaded.is_for(plan.as_ref()) {
             self.loaded = Some((loaded, loaded_at));
             return Phase::Idle;
         }
@@ -351,8 +350,8 @@ impl<L: Loaded> JoinerCore<L> {
         {
             return self.fail(&failure, RETRY_DELAY, now);
         }
-        let asks_cloud = reunion.as_ref().is_some_and(|it| !it.unproven.is_empty());
-        let work = Effect::Claim(loaded, seeds.clone(), reunion);
+        let asks_cloud = plan.as_ref().is_some_and(|it| !it.unproven.is_empty());
+        let work = Effect::Claim(loaded, seeds.clone(), plan);
         turn.start(work, Phase::Claiming { seeds, asks_cloud })
     }
 

@@ -7,7 +7,7 @@ use kagero_protocol::wire::Identity;
 use super::super::formation::{all_have_answered, seed_conflict};
 use super::founding::Loaded;
 use super::phases::{Facts, Identities, JoinerCore, NewCluster};
-use super::reunion::{self, Reunion};
+use super::restore_plan::{self, RestorePlan};
 
 /// `--init` waits this long for seeds that do not answer, because one of them may know a cluster.
 pub(super) const INIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ pub(super) enum Action {
     /// Do nothing for this reason, which may need the operator.
     Refuse(String),
     /// Restore the cluster that the nodes remember, or wait for its founder to do so.
-    Restore(Reunion),
+    Restore(RestorePlan),
     /// End this process, which is in a cluster without a replica or a leader, so that the next one takes part in a restore.
     StepAside,
     /// Ask again later.
@@ -159,7 +159,7 @@ impl<L: Loaded> JoinerCore<L> {
     /// What to do about a cluster that the disks remember. `None` if none does, or if a cluster is running.
     fn action_for_memories(&self, identities: &Identities, facts: Facts) -> Option<Action> {
         let own = facts.memory;
-        if let Some(reason) = own.and_then(|own| reunion::other_cluster(own, identities)) {
+        if let Some(reason) = own.and_then(|own| restore_plan::other_cluster(own, identities)) {
             return Some(Action::Refuse(reason));
         }
         if identities.values().any(is_running) {
@@ -170,7 +170,7 @@ impl<L: Loaded> JoinerCore<L> {
             let own = own.filter(|_| self.config.contact.may_vote);
             let own = own.map(|own| (&*self.config.contact.name, own));
             let reason =
-                reunion::members_are_silent(own, identities).filter(|_| !self.has_archive());
+                restore_plan::members_are_silent(own, identities).filter(|_| !self.has_archive());
             return reason.map(Action::Refuse);
         };
         if self.is_leader_calling(identities, facts.now)
@@ -185,13 +185,13 @@ impl<L: Loaded> JoinerCore<L> {
         self.setup.stores.is_some_and(|it| it.has_archive)
     }
 
-    fn judge(&self, identities: &Identities) -> Option<Result<Reunion, String>> {
+    fn judge(&self, identities: &Identities) -> Option<Result<RestorePlan, String>> {
         let seeds: &[String] = if self.config.init {
             &[]
         } else {
             &self.config.seeds
         };
-        reunion::judge(identities, seeds, self.config.id, self.has_archive())
+        restore_plan::judge(identities, seeds, self.config.id, self.has_archive())
     }
 
     /// Whether this process was admitted by a leader that is gone, has no replica, and keeps a restore waiting.
@@ -201,7 +201,7 @@ impl<L: Loaded> JoinerCore<L> {
             && !facts.has_commits
             && !identities.values().any(is_running)
             && !self.is_leader_calling(identities, facts.now)
-            && reunion::needs_bystanders(identities, |answers| self.judge(answers))
+            && restore_plan::needs_bystanders(identities, |answers| self.judge(answers))
     }
 
     /// Other seeds that are about to bootstrap a cluster.
@@ -224,5 +224,5 @@ impl<L: Loaded> JoinerCore<L> {
 
 /// Whether a process has a replica or a leader.
 fn is_running(identity: &Identity) -> bool {
-    identity.cluster.is_some() && !reunion::is_bystander(identity)
+    identity.cluster.is_some() && !restore_plan::is_bystander(identity)
 }

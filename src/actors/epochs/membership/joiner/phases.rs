@@ -26,7 +26,7 @@ use super::super::formation::{BOOTSTRAP_DELAY_MS, BootstrapDelay, BootstrapRepli
 use super::founding::{Failure, Loaded, NewEpoch, Retries};
 use super::next_action::Action;
 use super::precautions::Precautions;
-use super::reunion::{Reunion, memory_of};
+use super::restore_plan::{RestorePlan, memory_of};
 use super::{JoinState, JoinerConfig};
 
 /// The pause between two rounds. In a *round*, this node asks every seed for its identity and its cluster.
@@ -131,11 +131,11 @@ pub enum Effect<L> {
     /// Ask these processes, at these addresses, to belong to a new cluster.
     Invite(NewCluster, BTreeMap<PeerId, String>),
     /// Load the newest state, for this restore or else from an object store.
-    Load(Option<Reunion>),
+    Load(Option<RestorePlan>),
     /// Check that no node has a later state than this one, and then ask as in a round.
     Survey(L),
     /// Get the backing of those who have answered, and claim the next epoch in the object store.
-    Claim(L, Identities, Option<Reunion>),
+    Claim(L, Identities, Option<RestorePlan>),
     /// Like [`Self::Invite`], but nothing waits for the replies.
     Forward(NewCluster, BTreeMap<PeerId, String>),
     /// Announce that the node is in this cluster, and start Raft in it, with this first configuration if the cluster is new.
@@ -446,8 +446,8 @@ impl<L: Loaded> JoinerCore<L> {
                 }
                 Phase::Idle
             }
-            Action::Restore(reunion) if reunion.founder.0 == self.config.id => {
-                self.restore(Some(reunion), turn).unwrap_or(Phase::Idle)
+            Action::Restore(plan) if plan.founder.0 == self.config.id => {
+                self.restore(Some(plan), turn).unwrap_or(Phase::Idle)
             }
             Action::Restore(_) | Action::Wait => {
                 let reason = self.waits_for.clone();
@@ -465,7 +465,7 @@ impl<L: Loaded> JoinerCore<L> {
         match action {
             Action::Bootstrap if self.new_cluster.is_none() => Some(usual),
             Action::BootstrapAlone if self.setup.precautions.delays_init => Some(usual),
-            Action::Restore(reunion) => Some(reunion.delay),
+            Action::Restore(plan) => Some(plan.delay),
             // A process that is beginning an epoch has no replica either, for a moment.
             Action::StepAside => Some(LEADER_CONTACT_TTL),
             _ => None,

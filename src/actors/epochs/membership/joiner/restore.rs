@@ -10,8 +10,8 @@ use kagero_env::cloud::Cloud;
 use super::Joiner;
 use super::founding::Failure;
 use super::phases::{Identities, Outcome, Stores};
+use super::restore_plan::RestorePlan;
 use super::restorer::{LoadedArchive, Restorer};
-use super::reunion::Reunion;
 use crate::archive::Archive;
 
 /// What a joiner needs to restore a cluster from the archive.
@@ -93,14 +93,14 @@ impl Joiner {
         });
     }
 
-    pub(super) fn load(&self, reunion: Option<Reunion>, ctx: &mut Context<Self>) {
+    pub(super) fn load(&self, plan: Option<RestorePlan>, ctx: &mut Context<Self>) {
         let restorer = self.restorer();
         let is_retry = self.core.retries.failure().is_some();
         if let Some(archive) = restorer.archive.as_ref().filter(|_| !is_retry) {
             tracing::info!(archive = archive.url(), "reading the archive");
         }
         self.spawn(ctx, async move {
-            Outcome::Loaded(restorer.load(reunion.as_ref()).await.map_err(Failure::from))
+            Outcome::Loaded(restorer.load(plan.as_ref()).await.map_err(Failure::from))
         });
     }
 
@@ -119,12 +119,12 @@ impl Joiner {
         &self,
         loaded: LoadedArchive,
         seeds: Identities,
-        reunion: Option<Reunion>,
+        plan: Option<RestorePlan>,
         ctx: &mut Context<Self>,
     ) {
         let restorer = self.restorer();
         self.spawn(ctx, async move {
-            let new_epoch = restorer.claim(loaded, &seeds, reunion.as_ref()).await;
+            let new_epoch = restorer.claim(loaded, &seeds, plan.as_ref()).await;
             Outcome::Claimed(new_epoch.map_err(Failure::from))
         });
     }

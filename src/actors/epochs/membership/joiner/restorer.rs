@@ -31,7 +31,7 @@ use super::super::cloud::gone_members;
 use super::super::formation::first_configuration;
 use super::JoinerConfig;
 use super::founding::{Failure, Loaded, NewEpoch};
-use super::reunion::{Reunion, memory_of, waiting_for};
+use super::restore_plan::{RestorePlan, memory_of, waiting_for};
 use super::survivors::find_survivor;
 use crate::archive::lineage::{Start, write_moved};
 use crate::archive::restore_record::Kept;
@@ -151,10 +151,10 @@ pub(super) struct LoadedArchive {
     rivals: BTreeMap<String, ListedNode>,
 }
 
-fn dead_epoch(reunion: &Reunion) -> ClusterId {
+fn dead_epoch(plan: &RestorePlan) -> ClusterId {
     ClusterId {
-        id: reunion.latest.id,
-        epoch: reunion.dead_epoch,
+        id: plan.latest.id,
+        epoch: plan.dead_epoch,
     }
 }
 
@@ -163,9 +163,9 @@ impl Loaded for LoadedArchive {
         self.snapshot.is_none()
     }
 
-    fn is_for(&self, reunion: Option<&Reunion>) -> bool {
-        self.remembered == reunion.map(dead_epoch)
-            && (!self.has_majority || reunion.is_some_and(|it| it.has_majority))
+    fn is_for(&self, plan: Option<&RestorePlan>) -> bool {
+        self.remembered == plan.map(dead_epoch)
+            && (!self.has_majority || plan.is_some_and(|it| it.has_majority))
     }
 }
 
@@ -259,16 +259,16 @@ impl Restorer {
         mut self,
         loaded: LoadedArchive,
         seeds: &BTreeMap<String, Identity>,
-        reunion: Option<&Reunion>,
+        plan: Option<&RestorePlan>,
     ) -> Result<NewEpoch, RestoreError> {
         let mut claim = self.next_claim(&loaded, seeds);
-        if let Some(reunion) = reunion {
-            claim.epoch = claim.epoch.max(reunion.latest.epoch.saturating_add(1));
-            self.ensure_gone(&reunion.unproven, seeds).await?;
+        if let Some(plan) = plan {
+            claim.epoch = claim.epoch.max(plan.latest.epoch.saturating_add(1));
+            self.ensure_gone(&plan.unproven, seeds).await?;
             self.collect_backing(claim.epoch, seeds).await?;
         }
         // A clone must not take the archive from its original.
-        let moved = reunion.map_or(&[][..], |reunion| &reunion.moved);
+        let moved = plan.map_or(&[][..], |plan| &plan.moved);
         let may_be_clone = loaded.has_majority
             && (self.is_only_voter_on_other_firmware() || !self.not_gone(moved).await.is_empty());
         if let Some(archive) = self.archive_for(&loaded).filter(|_| !may_be_clone) {
@@ -279,7 +279,7 @@ impl Restorer {
         Ok(if loaded.cluster().is_none() {
             NewEpoch::First(claim.cluster())
         } else {
-            let mut start = self.start_epoch_message(&claim, loaded, reunion);
+            let mut start = self.start_epoch_message(&claim, loaded, plan);
             start
                 .record
                 .extend(may_be_clone.then(|| write_moved(claim.epoch)));
@@ -417,7 +417,7 @@ impl Restorer {
             is_trial,
             ..
         }: LoadedArchive,
-        reunion: Option<&Reunion>,
+        plan: Option<&RestorePlan>,
     ) -> StartEpoch {
         let from = snapshot.as_ref().map(|found| found.header.epoch);
         // Only a forged epoch is too high to have a next one.
@@ -427,21 +427,19 @@ impl Restorer {
         );
         let now = self.clock.wall_time();
         let mut record = restore_record::describe(claim, snapshot.as_ref(), &url, now);
-        if let Some(reunion) = reunion {
-            record
-                .skipped
-                .retain(|line| !reunion.damaged.contains(line));
-            record.skipped.extend_from_slice(&reunion.damaged);
+        if let Some(plan) = plan {
+            record.skipped.retain(|line| !plan.damaged.contains(line));
+            record.skipped.extend_from_slice(&plan.damaged);
             record.skipped.extend(left_out);
             // A copy that could be read at the start may have been damaged since.
             let is_newest =
-                snapshot.as_ref().map(|found| position_of(&found.header)) >= reunion.newest_copy;
+                snapshot.as_ref().map(|found| position_of(&found.header)) >= plan.newest_copy;
             let kept = match source {
                 // If the object store is ahead of the disks, what those say of themselves is outdated.
                 _ if !is_newest || source.is_none() => None,
-                Some(Source::Journal) if reunion.is_lossless => Some(Kept::ByJournals),
-                _ if reunion.is_lossless => Some(Kept::ByStop),
-                Some(Source::SyncedChanges) if reunion.is_intact => Some(Kept::BySyncs),
+                Some(Source::Journal) if plan.is_lossless => Some(Kept::ByJournals),
+                _ if plan.is_lossless => Some(Kept::ByStop),
+                Some(Source::SyncedChanges) if plan.is_intact => Some(Kept::BySyncs),
                 _ => None,
             };
             record.may_be_lost = kept.map_or(record.may_be_lost, |it| it.may_be_lost().to_owned());

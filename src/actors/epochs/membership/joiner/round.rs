@@ -11,7 +11,7 @@ use kagero_protocol::wire::Identity;
 use super::super::formation::try_ask_identity;
 use super::Joiner;
 use super::phases::Answers;
-use super::reunion::memory_of;
+use super::restore_plan::memory_of;
 
 /// How often the answers may name further nodes. Each step follows one node that knows a later configuration.
 const STEPS_MAX: usize = 8;

@@ -6,7 +6,7 @@ use super::super::formation::silent_seeds;
 use super::founding::Loaded;
 use super::next_action::Action;
 use super::phases::{Answers, Facts, JoinerCore};
-use super::reunion::Reunion;
+use super::restore_plan::RestorePlan;
 
 impl<L: Loaded> JoinerCore<L> {
     /// Why this node is still in no cluster while it takes the action `next`.
@@ -37,7 +37,7 @@ impl<L: Loaded> JoinerCore<L> {
                 let problem = self.admission.problem.as_deref().unwrap_or("no answer yet");
                 format!("it asks {address} for admission: {problem}")
             }
-            Action::Restore(Reunion {
+            Action::Restore(RestorePlan {
                 founder: (id, name),
                 ..
             }) if *id != self.config.id => {
@@ -65,7 +65,7 @@ impl<L: Loaded> JoinerCore<L> {
                 }
             }
             _ if failure.is_some() => failure.unwrap_or_default().to_owned(),
-            Action::Restore(Reunion {
+            Action::Restore(RestorePlan {
                 stragglers, delay, ..
             }) if !stragglers.is_empty() => {
                 let stragglers: Vec<&str> = stragglers.iter().map(String::as_str).collect();

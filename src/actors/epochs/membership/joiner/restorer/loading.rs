@@ -6,7 +6,7 @@
 use kagero_raft::Position;
 use rand::RngCore;
 
-use super::{Loaded, LoadedArchive, RestoreError, Restorer, Reunion, dead_epoch};
+use super::{Loaded, LoadedArchive, RestoreError, RestorePlan, Restorer, dead_epoch};
 use crate::archive::lineage::{Kin, Lineage};
 use crate::archive::ownership::{Contender, OwnershipError, is_by};
 use crate::archive::{Archive, ArchiveError, Claim, FoundSnapshot, SnapshotName};
@@ -23,29 +23,29 @@ impl Restorer {
     /// Loads the newest state.
     pub(in super::super) async fn load(
         &self,
-        reunion: Option<&Reunion>,
+        plan: Option<&RestorePlan>,
     ) -> Result<LoadedArchive, RestoreError> {
         if !self.config.contact.may_vote {
             return Err(RestoreError::NoVoter);
         }
         let mut loaded = LoadedArchive::default();
-        let (Some(reunion), Some(disk)) = (reunion, &self.disk) else {
+        let (Some(plan), Some(disk)) = (plan, &self.disk) else {
             self.load_archive(&mut loaded, None, None).await?;
             self.load_trial(&mut loaded).await?;
             return Ok(loaded);
         };
         let (found, skipped) = disk.read_newest().await.map_err(ArchiveError::from)?;
-        let found = found.filter(|found| found.snapshot.header.cluster == reunion.latest.id);
+        let found = found.filter(|found| found.snapshot.header.cluster == plan.latest.id);
         let source = found.as_ref().map(|found| found.source);
         let (copy, place) = found.map(|found| (found.snapshot, found.place)).unzip();
         let own = position(copy.as_ref());
-        loaded.remembered = Some(dead_epoch(reunion));
-        loaded.has_majority = reunion.has_majority && copy.is_some();
+        loaded.remembered = Some(dead_epoch(plan));
+        loaded.has_majority = plan.has_majority && copy.is_some();
         let mut attempts_left = if loaded.has_majority { ATTEMPTS_MAX } else { 1 };
         let result = loop {
             attempts_left -= 1;
             match self
-                .load_archive(&mut loaded, Some(reunion), copy.as_ref())
+                .load_archive(&mut loaded, Some(plan), copy.as_ref())
                 .await
             {
                 Err(RestoreError::Archive(ArchiveError::Objects(_))) if attempts_left > 0 => {}
@@ -55,8 +55,8 @@ impl Restorer {
         let archived = position(loaded.snapshot.as_ref());
         // This node may be the founder only for a snapshot that it has seen in the archive.
         let epoch = |position: Option<Position>| position.map(|it| it.epoch);
-        let is_ahead = archived >= reunion.newest_copy && epoch(archived) == epoch(own);
-        if disk.memory().copy.map(|copy| copy.position) < reunion.newest_copy && !is_ahead {
+        let is_ahead = archived >= plan.newest_copy && epoch(archived) == epoch(own);
+        if disk.memory().copy.map(|copy| copy.position) < plan.newest_copy && !is_ahead {
             disk.forget_archived();
             return Err(RestoreError::NotNewest);
         }
@@ -73,20 +73,19 @@ impl Restorer {
             (loaded.left_out, loaded.latest_claim) = (Some(reason), None);
         }
         // A copy that only lacks its secret is intact. To go on from an older state would be a rollback.
-        let is_outdated =
-            own >= archived || archived.is_some_and(|it| it.epoch < reunion.dead_epoch);
+        let is_outdated = own >= archived || archived.is_some_and(|it| it.epoch < plan.dead_epoch);
         if is_outdated && skipped.lacks_secret {
             return Err(RestoreError::NoReadableCopy(skipped.lines));
         }
         if own >= archived {
-            if copy.is_some() && skipped.has_gap && !reunion.accepts_gap {
+            if copy.is_some() && skipped.has_gap && !plan.accepts_gap {
                 return Err(RestoreError::ChangesLost(skipped.lines));
             }
             (loaded.snapshot, loaded.source) = (copy, source);
             loaded.url = place.unwrap_or_else(|| disk.url().to_owned());
         }
-        if loaded.snapshot.is_none() && !reunion.unreadable.is_empty() {
-            return Err(RestoreError::NoReadableCopy(reunion.unreadable.clone()));
+        if loaded.snapshot.is_none() && !plan.unreadable.is_empty() {
+            return Err(RestoreError::NoReadableCopy(plan.unreadable.clone()));
         }
         self.load_trial(&mut loaded).await?;
         Ok(loaded)
@@ -96,7 +95,7 @@ impl Restorer {
     async fn load_archive(
         &self,
         loaded: &mut LoadedArchive,
-        reunion: Option<&Reunion>,
+        plan: Option<&RestorePlan>,
         copy: Option<&FoundSnapshot>,
     ) -> Result<(), RestoreError> {
         let Some(archive) = &self.archive_for(loaded) else {
@@ -111,7 +110,7 @@ impl Restorer {
         loaded.newest_name = archive.newest_snapshot_name().await?;
         let claimed = loaded.latest_claim.as_ref().map(|claim| claim.cluster);
         if let Some(archived) = claimed.or(loaded.newest_name.map(|name| name.cluster))
-            && let Some(on_disk) = reunion.map(|it| it.latest.id).filter(|id| *id != archived)
+            && let Some(on_disk) = plan.map(|it| it.latest.id).filter(|id| *id != archived)
         {
             return Err(RestoreError::OtherClusterArchived {
                 on_disk,
@@ -151,7 +150,7 @@ impl Restorer {
             .filter(|_| !self.config.init && !loaded.has_majority)
         {
             let claim = archive.claim_of(*epoch).await?;
-            self.ensure_is_over(archive, &claim, reunion).await?;
+            self.ensure_is_over(archive, &claim, plan).await?;
             if !is_by(&claim, &self.config.contact) && !archive.orders_claims().await? {
                 return Err(RestoreError::Unordered(url));
             }
@@ -211,13 +210,13 @@ impl Restorer {
         &self,
         archive: &Archive,
         claim: &Claim,
-        reunion: Option<&Reunion>,
+        plan: Option<&RestorePlan>,
     ) -> Result<(), RestoreError> {
         let (seeds, own) = (&self.config.seeds, &self.config.contact.address);
         let Err(refusal) = claim.check_may_bootstrap(seeds, own) else {
             return Ok(());
         };
-        if reunion.is_some_and(|reunion| reunion.latest.epoch >= claim.epoch) {
+        if plan.is_some_and(|plan| plan.latest.epoch >= claim.epoch) {
             return Ok(());
         }
         let node_list = archive.newest_node_list(claim.cluster).await?;

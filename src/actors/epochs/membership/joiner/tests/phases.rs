@@ -4,7 +4,7 @@ use kagero_protocol::standing::{Memory, Standing};
 
 use super::super::founding::{Failure, Loaded, NewEpoch};
 use super::super::phases::{Answers, NotAdmitted, Stores};
-use super::super::reunion::Reunion;
+use super::super::restore_plan::RestorePlan;
 use super::successors::disk;
 use super::*;
 
@@ -15,7 +15,7 @@ impl Loaded for Snapshot {
         false
     }
 
-    fn is_for(&self, _: Option<&Reunion>) -> bool {
+    fn is_for(&self, _: Option<&RestorePlan>) -> bool {
         true
     }
 }

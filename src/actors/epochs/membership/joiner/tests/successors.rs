@@ -3,7 +3,7 @@
 use kagero_protocol::standing::{CopyInfo, ListedNode, Members, Memory, Remembered, Standing};
 use kagero_raft::Position;
 
-use super::super::reunion::{Reunion, judge};
+use super::super::restore_plan::{RestorePlan, judge};
 use super::*;
 use crate::disk::owners::{journal_writers, with_owners};
 
@@ -49,7 +49,7 @@ pub(super) fn disk((epoch, index): (u64, u64), voters: &[Numbers], learners: &[N
 }
 
 /// Each process has the number of its address as its id.
-fn verdict(processes: Vec<(Numbers, Memory)>) -> Result<Reunion, String> {
+fn verdict(processes: Vec<(Numbers, Memory)>) -> Result<RestorePlan, String> {
     let identities = processes.into_iter().flat_map(|(numbers, memory)| {
         let mut answer = answers(&[(numbers[1], numbers[1].into(), None, false)]);
         for identity in answer.values_mut() {
@@ -65,7 +65,7 @@ fn verdict(processes: Vec<(Numbers, Memory)>) -> Result<Reunion, String> {
 }
 
 /// The standby n2 remembers n1 as the only voter, and meets this process.
-fn standby_meets(process: Numbers, memory: Memory) -> Result<Reunion, String> {
+fn standby_meets(process: Numbers, memory: Memory) -> Result<RestorePlan, String> {
     verdict(vec![(N2, disk((1, 9), &[N1], &[N2])), (process, memory)])
 }
 
@@ -90,9 +90,9 @@ fn an_empty_process_needs_the_voters_name_address_and_machine() {
 fn the_voters_disk_makes_up_for_a_new_place_or_a_new_name_but_not_for_both() {
     let own = || disk((1, 9), &[N1], &[N2]);
     for moved in [[1, 3, 1], [1, 1, 3], [1, 3, 3]] {
-        let reunion = standby_meets(moved, own()).unwrap();
-        assert!(reunion.has_majority, "{moved:?}");
-        assert!(reunion.stragglers.is_empty(), "{moved:?}");
+        let plan = standby_meets(moved, own()).unwrap();
+        assert!(plan.has_majority, "{moved:?}");
+        assert!(plan.stragglers.is_empty(), "{moved:?}");
     }
     assert!(standby_meets([3, 1, 1], own()).is_ok());
     for clone in [[3, 3, 3], [3, 1, 3], [3, 3, 1]] {
@@ -146,22 +146,22 @@ fn the_original_goes_before_its_clone() {
     let mut original = disk((1, 9), &[N1], &[]);
     let clone = original.clone();
     original.copy.as_mut().unwrap().is_final = false;
-    let reunion = verdict(vec![(N1, original), ([1, 3, 3], clone)]).unwrap();
-    assert_eq!((reunion.founder.0, reunion.is_lossless), (PeerId(1), false));
+    let plan = verdict(vec![(N1, original), ([1, 3, 3], clone)]).unwrap();
+    assert_eq!((plan.founder.0, plan.is_lossless), (PeerId(1), false));
 }
 
 #[test]
 fn disks_may_be_clones_if_a_majority_may_run_on_their_former_machines() {
     let alone = || disk((1, 9), &[N1], &[]);
     for (process, count) in [(N1, 0), ([1, 3, 1], 0), ([1, 1, 3], 1), ([1, 3, 3], 1)] {
-        let reunion = verdict(vec![(process, alone())]).unwrap();
-        assert_eq!(reunion.moved.len(), count, "{process:?}");
+        let plan = verdict(vec![(process, alone())]).unwrap();
+        assert_eq!(plan.moved.len(), count, "{process:?}");
     }
     for (process, count) in [(N1, 0), ([1, 3, 1], 1)] {
         let mut running = alone();
         running.copy.as_mut().unwrap().is_final = false;
-        let reunion = verdict(vec![(process, running)]).unwrap();
-        assert_eq!(reunion.moved.len(), count, "{process:?}");
+        let plan = verdict(vec![(process, running)]).unwrap();
+        assert_eq!(plan.moved.len(), count, "{process:?}");
     }
     let of_three = || disk((1, 9), &[N1, N2, [3, 3, 3]], &[]);
     for (second, count) in [(N2, 0), ([2, 5, 5], 2)] {

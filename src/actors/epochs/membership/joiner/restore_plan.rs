@@ -23,7 +23,7 @@ const STRAGGLERS_WAIT: Duration = Duration::from_secs(30);
 /// A restore that may go ahead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
-pub struct Reunion {
+pub struct RestorePlan {
     /// The cluster, with the highest epoch that may have begun.
     pub latest: ClusterId,
     /// The epoch whose voters are proven dead.
@@ -141,7 +141,7 @@ pub fn judge(
     seeds: &[String],
     own: PeerId,
     has_archive: bool,
-) -> Option<Result<Reunion, String>> {
+) -> Option<Result<RestorePlan, String>> {
     let memories = || {
         answers
             .values()
@@ -164,8 +164,9 @@ pub fn judge(
     // A disk that has stayed in its place goes before one that may be a copy of it.
     let disk_of = |node: &ListedNode| {
         let with = |proof| {
-            let heirs = newcomers.iter().filter(|it| it.proof(node) == Some(proof));
-            let disks = heirs.filter_map(|it| it.memory.filter(|memory| memory.copy.is_some()));
+            let successors = newcomers.iter().filter(|it| it.proof(node) == Some(proof));
+            let disks =
+                successors.filter_map(|it| it.memory.filter(|memory| memory.copy.is_some()));
             disks.max_by_key(|memory| memory.copy.map(|copy| copy.position))
         };
         with(Proof::Successor).or_else(|| with(Proof::MovedDisk))
@@ -245,7 +246,7 @@ pub fn judge(
         epoch > members.position.epoch && memories().any(|(_, memory)| memory.copy.is_none());
     let has_intact_disk =
         |voter: &ListedNode| disk_of(voter).is_some_and(|memory| memory.unreadable.is_empty());
-    Some(Ok(Reunion {
+    Some(Ok(RestorePlan {
         moved: moved_voters(members, &newcomers)
             .filter(|_| !is_forced)
             .collect(),
@@ -277,7 +278,7 @@ pub fn judge(
 /// Whether a restore gets further if the bystanders start again. Only then do their disks count, and their addresses.
 pub(super) fn needs_bystanders(
     answers: &BTreeMap<String, Identity>,
-    judge: impl Fn(&BTreeMap<String, Identity>) -> Option<Result<Reunion, String>>,
+    judge: impl Fn(&BTreeMap<String, Identity>) -> Option<Result<RestorePlan, String>>,
 ) -> bool {
     let progress = |answers| Some(judge(answers)?.ok()?.unproven.is_empty());
     let mut restarted = answers.clone();
@@ -287,7 +288,7 @@ pub(super) fn needs_bystanders(
     progress(&restarted) > progress(answers)
 }
 
-/// See [`Reunion::moved`].
+/// See [`RestorePlan::moved`].
 fn moved_voters(members: &Members, newcomers: &[Newcomer]) -> impl Iterator<Item = ListedNode> {
     let has_stayed = |voter: &ListedNode| newcomers.iter().any(|it| it.has_stayed(voter));
     let may_run = !members.meets_every_quorum(has_stayed);
