@@ -66,9 +66,9 @@ const ARCHIVE_TIMEOUT_MS: u64 = 8_000;
 /// The maximum number of query rounds. Each round queries the members named in the previous round's reports. Members
 /// named after the last round are ignored.
 const ROUNDS_MAX: usize = 4;
-/// The maximum number of witnesses: further nodes that are asked whether they have a leader. This is enough to find a
+/// The maximum number of bystanders: further nodes that are asked whether they have a leader. This is enough to find a
 /// leader without flooding the network.
-const WITNESSES_MAX: usize = 64;
+const BYSTANDERS_MAX: usize = 64;
 
 /// Asks for this node's identity and its Raft state.
 #[derive(Message)]
@@ -408,7 +408,7 @@ impl Dependencies {
         let own_address = self.contact.address.clone();
         let mut to_ask = collected.add_report(own_address.clone(), self.own_report().await?);
         to_ask.extend(self.seeds.iter().cloned());
-        to_ask.extend(self.witness_addresses()?);
+        to_ask.extend(self.bystander_addresses()?);
         to_ask.extend(extra_addresses);
         let mut asked = BTreeSet::from([own_address]);
         for _ in 0..ROUNDS_MAX {
@@ -426,11 +426,11 @@ impl Dependencies {
         Ok(collected)
     }
 
-    /// The addresses of the witnesses. They may be in contact with a leader that no known member can reach. Ready nodes
+    /// The addresses of the bystanders. They may be in contact with a leader that no known member can reach. Ready nodes
     /// come first.
     ///
     /// Fails if this node has no replica. Such a node is not a member, and cannot verify that there is no leader.
-    fn witness_addresses(&self) -> Result<Vec<String>, Status> {
+    fn bystander_addresses(&self) -> Result<Vec<String>, Status> {
         let no_replica = || conflict(RecoveryRefused::NoReplica.to_string());
         let view = self.cluster_view.view().ok_or_else(no_replica)?;
         let contacts =
@@ -438,7 +438,7 @@ impl Dependencies {
         let mut contacts: Vec<_> = contacts.collect();
         contacts.sort();
         let addresses = contacts.into_iter().map(|(_, address)| address);
-        Ok(addresses.take(WITNESSES_MAX).collect())
+        Ok(addresses.take(BYSTANDERS_MAX).collect())
     }
 
     async fn get_report(&self, address: &str) -> Option<RecoveryReport> {
