@@ -97,9 +97,9 @@ pub mod api {
 /// The cluster's archive in an object store: snapshots of its state, node lists, and claims of its epochs.
 pub mod archive {
     pub use kagero_actors::archive::{
-        Archive, ArchiveError, Claim, ClaimRefused, EpochClaims, FoundSnapshot, Header, ListedNode,
-        ListedSnapshot, NodeList, NodeListName, Purpose, SnapshotError, SnapshotKind, SnapshotName,
-        VolumeBackup, decode, encode, listed_nodes,
+        Archive, ArchiveError, ClaimRefused, EpochClaim as Claim, EpochClaims, FoundSnapshot,
+        Header, ListedNode, ListedSnapshot, NodeList, NodeListName, Purpose, SnapshotError,
+        SnapshotKind, SnapshotName, VolumeBackup, decode, encode, listed_nodes,
     };
 
     /// `NodeListWriter` runs on the leader.

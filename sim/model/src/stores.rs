@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kagero_epochs::archive::lineage::{Kin, Lineage, Start};
-use kagero_epochs::archive::{Claim, Purpose};
+use kagero_epochs::archive::{EpochClaim, Purpose};
 use kagero_raft::PeerId;
 
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,7 @@ impl World {
     fn judge(&self, machine: usize, lineage: &Lineage) -> Kin {
         let mut worst = Kin::Abandoned;
         for (&epoch, &(claimant, by)) in self.claims.iter().rev() {
-            let claim = Claim {
+            let claim = EpochClaim {
                 cluster: 0,
                 epoch,
                 purpose: Purpose::Bootstrap,

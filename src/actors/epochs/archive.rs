@@ -43,7 +43,7 @@ mod volumes;
 mod waits;
 
 pub use backups::{ListedSnapshot, Listing, SnapshotKind, VolumeBackup};
-pub use claim::{Claim, ClaimRefused, EpochClaims, Purpose};
+pub use claim::{ClaimRefused, EpochClaim, EpochClaims, Purpose};
 pub(crate) use format::encode_base;
 pub use format::{Header, SnapshotError, SnapshotName, decode, encode};
 pub use images::blob_object;
@@ -57,7 +57,7 @@ const SMALL_OBJECT_TIMEOUT_MS: u64 = 20_000;
 const IMPATIENT_TIMEOUT_MS: u64 = 4_000;
 /// The timeout for transferring a snapshot. Enough for a few hundred MB at 10 Mbit/s.
 const SNAPSHOT_TIMEOUT_MS: u64 = 200_000;
-/// The size limit for node lists and claims. A list of 5,000 nodes is about ten times smaller than this limit, and a
+/// The size limit for node lists and epoch claims. A list of 5,000 nodes is about ten times smaller than this limit, and a
 /// claim has a few hundred bytes.
 const SMALL_OBJECT_BYTES_MAX: u64 = 16 << 20;
 /// The size limit for reading and writing a snapshot. The whole snapshot is held in memory, next to the decoded state.
@@ -89,7 +89,7 @@ pub enum ArchiveError {
         /// The timeout.
         within: Duration,
     },
-    /// A claim or a node list cannot be read, so the nodes that it names are unknown.
+    /// An epoch claim or a node list cannot be read, so the nodes that it names are unknown.
     #[error(
         "{name} in {store} cannot be read: {reason}; remove it if you know that it is not needed"
     )]
@@ -163,7 +163,7 @@ impl Archive {
         }
     }
 
-    /// Lets [`ownership`] compare the claims with this node's state.
+    /// Lets [`ownership`] compare the epoch claims with this node's state.
     #[doc(hidden)]
     #[must_use]
     pub fn with_state(self, state: watch::Receiver<Option<ClusterView>>) -> Self {
@@ -181,7 +181,7 @@ impl Archive {
         }
     }
 
-    /// Whether only one of two claims at the same time can win.
+    /// Whether only one of two epoch claims at the same time can win.
     pub(crate) async fn orders_claims(&self) -> Result<bool, ArchiveError> {
         let answer = self.objects.has_conditional_writes();
         self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", "checks/", answer)
@@ -204,7 +204,7 @@ impl Archive {
     }
 
     /// Reads the claim of an epoch. The epoch must be one that [`Archive::epoch_claims`] has returned.
-    pub async fn claim_of(&self, epoch: u64) -> Result<Claim, ArchiveError> {
+    pub async fn claim_of(&self, epoch: u64) -> Result<EpochClaim, ArchiveError> {
         let name = claim::name(epoch);
         let found = self.read_claim(&name).await?;
         found.ok_or_else(|| self.damaged_error(&name, "it was just listed, and is gone"))
@@ -214,10 +214,10 @@ impl Archive {
     ///
     /// If the archive is empty, epoch 0 is claimed first. Two clusters that find the archive empty may want different
     /// epochs. But both compete for epoch 0, so only one of them can use the archive.
-    pub async fn claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
+    pub async fn claim(&self, new_claim: &EpochClaim) -> Result<EpochClaim, ArchiveError> {
         if new_claim.epoch > 0 && self.epoch_claims().await?.latest.is_none() {
             let epoch = 0;
-            let first_claim = Claim {
+            let first_claim = EpochClaim {
                 epoch,
                 ..new_claim.clone()
             };
@@ -234,12 +234,12 @@ impl Archive {
     pub(crate) async fn claim_after(
         &self,
         latest: Option<u64>,
-        new_claim: &Claim,
-    ) -> Result<Claim, ArchiveError> {
+        new_claim: &EpochClaim,
+    ) -> Result<EpochClaim, ArchiveError> {
         let epoch = latest.map_or(0, |latest| latest.saturating_add(1));
         if epoch < new_claim.epoch {
             let winner = self
-                .create_claim(&Claim {
+                .create_claim(&EpochClaim {
                     epoch,
                     ..new_claim.clone()
                 })
@@ -251,10 +251,10 @@ impl Archive {
         self.create_claim(new_claim).await
     }
 
-    /// Creates a claim, and reads it back to find out which node won. Reading back is necessary because the response to
+    /// Creates an epoch claim, and reads it back to find out which node won. Reading back is necessary because the response to
     /// the write may be lost. Also, some object stores ignore the condition "create only if absent"; there, reading
     /// back usually still finds the winner.
-    async fn create_claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
+    async fn create_claim(&self, new_claim: &EpochClaim) -> Result<EpochClaim, ArchiveError> {
         let name = claim::name(new_claim.epoch);
         let created = self.objects.create(&name, vec![new_claim.encode()]);
         let created = self
@@ -270,8 +270,8 @@ impl Archive {
         }
     }
 
-    /// Marks a claim as void, permanently. The caller must be sure that the claimed epoch never began and never will.
-    pub async fn make_void(&self, claim: &Claim) -> Result<(), ArchiveError> {
+    /// Marks an epoch claim as void, permanently. The caller must be sure that the claimed epoch never began and never will.
+    pub async fn make_void(&self, claim: &EpochClaim) -> Result<(), ArchiveError> {
         let name = claim::void_name(claim.epoch);
         let created = self.objects.create(&name, vec![claim.encode()]);
         self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &name, created)
@@ -334,7 +334,7 @@ impl Archive {
 
     /// Returns the newest readable snapshot, or `None` if there are no snapshots. Fails if no snapshot is readable, or
     /// if the archive holds several clusters. `claimed_by` is the id of the cluster that claimed the epochs, if there
-    /// are claims. A snapshot with another cluster id means that there are several clusters.
+    /// are epoch claims. A snapshot with another cluster id means that there are several clusters.
     pub async fn newest_snapshot(
         &self,
         claimed_by: Option<u64>,
@@ -436,7 +436,7 @@ impl Archive {
             .await
     }
 
-    /// Fails unless all snapshots in `names` and the claims (`claimed_by`) belong to the same cluster.
+    /// Fails unless all snapshots in `names` and the epoch claims (`claimed_by`) belong to the same cluster.
     fn ensure_one_cluster(
         &self,
         claimed_by: Option<u64>,
@@ -478,7 +478,7 @@ impl Archive {
             .await
     }
 
-    async fn read_claim(&self, name: &str) -> Result<Option<Claim>, ArchiveError> {
+    async fn read_claim(&self, name: &str) -> Result<Option<EpochClaim>, ArchiveError> {
         let read = self.objects.read(name, SMALL_OBJECT_BYTES_MAX);
         let Some(bytes) = self
             .with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", name, read)
@@ -486,7 +486,7 @@ impl Archive {
         else {
             return Ok(None);
         };
-        Claim::decode(&bytes)
+        EpochClaim::decode(&bytes)
             .map(Some)
             .map_err(|error| self.damaged_error(name, &error.to_string()))
     }

@@ -1,4 +1,4 @@
-//! Decides whether a process that answers proves an earlier one dead. A restore, a recovery and a claim in the object
+//! Decides whether a process that answers proves an earlier one dead. A restore, a recovery and an epoch claim in the object
 //! store all ask [`proof_of_death`]. This file does no I/O, and `src/docs/safety.md` has the argument.
 
 use kagero_protocol::machine::is_same_machine;

@@ -49,7 +49,7 @@ use tokio::time::{Instant, timeout};
 use self::automatic::{AutoRecovery, Inquiry};
 use super::archive::lineage::Start;
 use super::archive::ownership::{ArchiveOwner, OwnershipError};
-use super::archive::{Claim, ListedNode, Purpose};
+use super::archive::{EpochClaim, ListedNode, Purpose};
 use super::death::{proof_of_death, reporting_node};
 use super::membership::cloud;
 use super::membership::joiner::standing::BackItself;
@@ -60,7 +60,7 @@ const REPORT_TIMEOUT_MS: u64 = 2_000;
 /// The timeout for each of the two steps of a recovery: the survivors promise to leave the old epoch, and the winner
 /// begins the new epoch. Either step may take some seconds on a machine that is swapping.
 const STEP_TIMEOUT_MS: u64 = 15_000;
-/// The timeout for reading the claims in the archive, and for writing a claim. The CLI waits 60 s for a
+/// The timeout for reading the epoch claims in the archive, and for writing a claim. The CLI waits 60 s for a
 /// recovery. Two of these timeouts, two step timeouts and all query rounds together must be shorter than 60 s.
 const ARCHIVE_TIMEOUT_MS: u64 = 8_000;
 /// The maximum number of query rounds. Each round queries the members named in the previous round's reports. Members
@@ -343,7 +343,7 @@ impl Dependencies {
             return Ok(());
         };
         let winner = &plan.members[&plan.winner].process;
-        let claim = Claim {
+        let claim = EpochClaim {
             cluster: plan.from.id,
             epoch: plan.epoch,
             purpose: Purpose::Recovery,

@@ -225,7 +225,7 @@ fn fuzz_archive_object(data: &[u8]) {
 mod tests {
     use std::path::Path;
 
-    use kagero_actors::archive::{Claim, Header, NodeList};
+    use kagero_actors::archive::{EpochClaim, Header, NodeList};
     use serde_json::{Value, json};
 
     use super::*;
@@ -389,7 +389,7 @@ mod tests {
         );
         let claim = json!({"cluster": CLUSTER_ID, "generation": 0, "purpose": "formation", "founder": 1, "node": "n1",
                            "address": "a:1", "machine": "m", "seeds": ["a:1"], "time": "2026-01-01T00:00:00Z"});
-        serde_json::from_value::<Claim>(claim.clone()).unwrap();
+        serde_json::from_value::<EpochClaim>(claim.clone()).unwrap();
         write_input(
             "claim",
             b'o',

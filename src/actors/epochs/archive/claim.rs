@@ -1,4 +1,4 @@
-//! A *claim* is an object in the archive (the cluster's object store) that gives one node the right to begin an
+//! An *epoch claim* is an object in the archive (the cluster's object store) that gives one node the right to begin an
 //! *epoch*, a generation of the cluster. This file decides when the next epoch may be claimed, and when a claim is
 //! void.
 //!
@@ -14,7 +14,7 @@
 //!
 //! A node that starts later sees the claim. It queries the claim's seeds and the *claimant*, the node that made the
 //! claim. The claimant keeps answering such queries while it can still begin the epoch (`joiner/founding.rs`). A claim
-//! whose epoch never began blocks all other nodes until the claim is declared *void*. [`Claim::epoch_never_began`]
+//! whose epoch never began blocks all other nodes until the claim is declared *void*. [`EpochClaim::epoch_never_began`]
 //! decides whether a claim is void, and a second object next to the claim records the decision.
 //!
 //! **Why the epoch of a void claim never begins.** Only the process that made the claim can begin the epoch, and only
@@ -39,7 +39,7 @@ use super::ListedNode;
 use super::lineage::TAKE_STORE;
 use crate::death::{proof_of_death, reporting_node};
 
-/// Folder of the claims.
+/// Folder of the epoch claims.
 pub(super) const FOLDER: &str = "generations/";
 /// Suffix of a claim's object.
 const CLAIM_SUFFIX: &str = ".json";
@@ -60,10 +60,10 @@ pub enum Purpose {
     AlreadyRunning,
 }
 
-/// A claim, as its object stores it.
+/// An epoch claim, as its object stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Claim {
+pub struct EpochClaim {
     /// The cluster's id.
     pub cluster: u64,
     /// The claimed epoch.
@@ -186,7 +186,7 @@ impl EpochClaims {
     }
 }
 
-impl Claim {
+impl EpochClaim {
     /// The cluster's id, with the claimed epoch.
     pub fn cluster(&self) -> ClusterId {
         ClusterId {
@@ -320,8 +320,8 @@ mod tests {
 
     use super::*;
 
-    fn claim(epoch: u64, purpose: Purpose) -> Claim {
-        Claim {
+    fn claim(epoch: u64, purpose: Purpose) -> EpochClaim {
+        EpochClaim {
             cluster: 7,
             epoch,
             purpose,
@@ -364,7 +364,7 @@ mod tests {
     #[test]
     fn a_claim_is_read_back_unchanged_and_names_sort_by_epoch() {
         let written = claim(3, Purpose::Recovery);
-        assert_eq!(Claim::decode(&written.encode()).unwrap(), written);
+        assert_eq!(EpochClaim::decode(&written.encode()).unwrap(), written);
         assert!(name(9) < name(10));
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Two histories can have the same cluster id and the same epoch numbers: one was restored from the archive, while the
 //! other went on from its disks. But a process is in one history only. So each epoch records its *founder* in the state,
-//! and a claim belongs to the history that has its claimant among the founders.
+//! and an epoch claim belongs to the history that has its claimant among the founders.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use kagero_store::{Operation, View};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::archive::{Claim, Purpose};
+use crate::archive::{EpochClaim, Purpose};
 
 /// The start of the key of each epoch's [`Start`]. It is no object of the API, so no client can remove it.
 const KEY_PREFIX: &str = "kagero-lineage/";
@@ -72,7 +72,7 @@ pub struct Lineage {
     pub moved_in: Option<u64>,
 }
 
-/// What a valid claim is to a history. Of several claims, the greatest counts.
+/// What a valid epoch claim is to a history. Of several claims, the greatest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kin {
     /// One of its machines made it, and no snapshot has followed.
@@ -155,7 +155,7 @@ impl Lineage {
     }
 
     /// `saved` is the epoch of the archive's newest snapshot.
-    pub fn kin(&self, claim: &Claim, is_own_machine: bool, saved: Option<u64>) -> Kin {
+    pub fn kin(&self, claim: &EpochClaim, is_own_machine: bool, saved: Option<u64>) -> Kin {
         if self.has(claim) {
             Kin::Own
         } else if self.overruled == Some(claim.epoch) {
@@ -169,12 +169,12 @@ impl Lineage {
         }
     }
 
-    fn is_originals(&self, claim: &Claim) -> bool {
+    fn is_originals(&self, claim: &EpochClaim) -> bool {
         Some(claim.epoch) < self.moved_in
     }
 
     /// Whether a claim is of this history.
-    pub fn has(&self, claim: &Claim) -> bool {
+    pub fn has(&self, claim: &EpochClaim) -> bool {
         if self.is_originals(claim) {
             return false;
         }

@@ -1,7 +1,7 @@
 //! [`ArchiveOwner`] checks that the archive (the object store for snapshots) belongs to this node's cluster, and claims
 //! epochs there.
 //!
-//! An epoch is one generation of a cluster, and a claim is an object in the archive that reserves an epoch. A leader
+//! An epoch is one generation of a cluster, and an epoch claim is an object in the archive that reserves an epoch. A leader
 //! claims its cluster's epoch before it saves any data. If another cluster is later given the same archive, that
 //! cluster sees that the archive is in use.
 //!
@@ -30,7 +30,7 @@ use kagero_store::View;
 use tokio::time::Instant;
 
 use super::lineage::{Kin, Lineage};
-use super::{Archive, ArchiveError, Claim, ClaimRefused, Purpose};
+use super::{Archive, ArchiveError, ClaimRefused, EpochClaim, Purpose};
 
 /// How long another node may take to report its Raft state. This is twice the timeout for connecting.
 const REPORT_TIMEOUT_MS: u64 = 2_000;
@@ -82,8 +82,8 @@ impl Contender<'_> {
         &self,
         archive: &Archive,
         epochs: &[u64],
-    ) -> Result<Option<(Kin, Claim)>, OwnershipError> {
-        let mut verdict: Option<(Kin, Claim)> = None;
+    ) -> Result<Option<(Kin, EpochClaim)>, OwnershipError> {
+        let mut verdict: Option<(Kin, EpochClaim)> = None;
         for epoch in epochs.iter().rev() {
             let claim = archive.claim_of(*epoch).await?;
             if claim.cluster != self.cluster {
@@ -107,7 +107,7 @@ impl Contender<'_> {
     }
 
     /// A clone may keep its original's name and machine id, so the address counts too. Some claims have none.
-    fn has_machine_of(&self, claim: &Claim) -> bool {
+    fn has_machine_of(&self, claim: &EpochClaim) -> bool {
         let own = self.own;
         let earlier = self.listed(&own.name);
         if earlier.is_some_and(|earlier| earlier.address != own.address) {
@@ -127,7 +127,7 @@ impl Contender<'_> {
 }
 
 /// Whether this node has made the claim, on the same machine.
-pub(crate) fn is_by(claim: &Claim, node: &Contact) -> bool {
+pub(crate) fn is_by(claim: &EpochClaim, node: &Contact) -> bool {
     node.name == claim.node && node.machine_id == claim.machine
 }
 
@@ -237,7 +237,7 @@ impl ArchiveOwner {
 
     /// Claims the epoch of a recovery. Does nothing if the archive belongs to another cluster, because this cluster is
     /// never restored from that archive.
-    pub async fn claim_recovery(&self, new_claim: &Claim) -> Result<(), OwnershipError> {
+    pub async fn claim_recovery(&self, new_claim: &EpochClaim) -> Result<(), OwnershipError> {
         if let Some(latest_epoch) = self.archive.epoch_claims().await?.latest {
             let latest_claim = self.archive.claim_of(latest_epoch).await?;
             if let Err(error) = ensure_same_cluster(&latest_claim, new_claim.cluster()) {
@@ -255,7 +255,7 @@ impl ArchiveOwner {
 
     /// Whether the epoch of a claim certainly never began and never will. Asks the claim's seeds and the node that made
     /// the claim.
-    pub async fn epoch_never_began(&self, claim: &Claim) -> Result<bool, ArchiveError> {
+    pub async fn epoch_never_began(&self, claim: &EpochClaim) -> Result<bool, ArchiveError> {
         // Ask the nodes first, and then the archive. In the opposite order, an epoch that begins between the two
         // queries would be missed.
         let reports = self.collect_reports(claim).await;
@@ -263,7 +263,7 @@ impl ArchiveOwner {
         Ok(claim.epoch_never_began(&reports, has_archived_data))
     }
 
-    async fn collect_reports(&self, claim: &Claim) -> BTreeMap<String, RecoveryReport> {
+    async fn collect_reports(&self, claim: &EpochClaim) -> BTreeMap<String, RecoveryReport> {
         let own_address = &self.contact.address;
         let mut reports = BTreeMap::new();
         let mut addresses = claim.addresses();
@@ -300,8 +300,8 @@ impl ArchiveOwner {
     }
 
     /// Builds the claim for an epoch that is already running. A claim in its `founder`'s name has no address.
-    fn claim_for_running_epoch(&self, cluster: ClusterId, founder: Option<PeerId>) -> Claim {
-        Claim {
+    fn claim_for_running_epoch(&self, cluster: ClusterId, founder: Option<PeerId>) -> EpochClaim {
+        EpochClaim {
             cluster: cluster.id,
             epoch: cluster.epoch,
             purpose: Purpose::AlreadyRunning,
@@ -315,7 +315,7 @@ impl ArchiveOwner {
     }
 }
 
-fn ensure_same_cluster(claim: &Claim, cluster: ClusterId) -> Result<(), ClaimRefused> {
+fn ensure_same_cluster(claim: &EpochClaim, cluster: ClusterId) -> Result<(), ClaimRefused> {
     if claim.cluster == cluster.id {
         return Ok(());
     }

@@ -11,7 +11,7 @@ use kagero_store::{Operation, View};
 use rand::RngCore;
 use serde_json::json;
 
-use super::{Claim, FoundSnapshot};
+use super::{EpochClaim, FoundSnapshot};
 
 const RECORD_KIND: RecordKind = RecordKind("restore");
 
@@ -53,7 +53,7 @@ impl Kept {
 /// Builds the record. `claim` names the new epoch (generation of the cluster) and the node that begins it. `snapshot`
 /// is the restored snapshot, if there was one, and `url` is the object store's URL.
 pub(crate) fn describe(
-    claim: &Claim,
+    claim: &EpochClaim,
     snapshot: Option<&FoundSnapshot>,
     url: &str,
     now: Timestamp,

@@ -1,4 +1,4 @@
-//! Tests the archive with an in-memory object store. The archive holds snapshots, node lists and claims. A claim is an
+//! Tests the archive with an in-memory object store. The archive holds snapshots, node lists and epoch claims. A claim is an
 //! object that gives an epoch (one generation of a cluster) to one process.
 
 use kagero_env::entropy::Entropy;
@@ -56,9 +56,9 @@ async fn save_snapshot(archive: &Archive, epoch: u64, index: u64, key_count: usi
     header.name().path()
 }
 
-/// A claim of epoch 3 of cluster 7, made by the process with the id `claimant`.
-fn claim(claimant: u64) -> Claim {
-    Claim {
+/// An epoch claim of epoch 3 of cluster 7, made by the process with the id `claimant`.
+fn claim(claimant: u64) -> EpochClaim {
+    EpochClaim {
         cluster: 7,
         epoch: 3,
         purpose: Purpose::Bootstrap,
@@ -123,20 +123,20 @@ async fn an_epoch_is_claimed_once() {
 
     // Two clusters find the archive empty, and want different epochs. Both must claim epoch 0 first, and there the
     // second cluster loses.
-    let other_cluster_claim = Claim {
+    let other_cluster_claim = EpochClaim {
         cluster: 8,
         epoch: 9,
         ..claim(2)
     };
     bucket.objects.borrow_mut().clear();
     archive.claim(&claim(1)).await.unwrap();
-    let first_claim = Claim {
+    let first_claim = EpochClaim {
         epoch: 0,
         ..claim(1)
     };
     assert_eq!(
         archive
-            .create_claim(&Claim {
+            .create_claim(&EpochClaim {
                 epoch: 0,
                 ..other_cluster_claim
             })

@@ -6,7 +6,7 @@
 //! A *restore* loads the newest state, from this node's disk or from the archive (the backups in an object store). It checks
 //! that no other node still has the cluster, claims the next *epoch* (generation of the cluster), and begins it.
 //!
-//! A *claim* is an object in the archive that gives an epoch to one process. So if two nodes restore at once, only one wins,
+//! An *epoch claim* is an object in the archive that gives an epoch to one process. So if two nodes restore at once, only one wins,
 //! even if they cannot see each other. A process begins the epoch as soon as it learns that it has the claim, unless a leader
 //! has connected in the meantime. In that case the claim is *void*, which other nodes can verify by asking this process
 //! (`archive/claim.rs`). They may see the claim tens of seconds before this process does. Until then it reports that it is

@@ -73,7 +73,7 @@ pub(super) enum Phase {
     Loading,
     /// The word of all known nodes that none has a later state, and then the answers of one more round.
     Surveying { loaded_at: Duration },
-    /// The right to begin an epoch. Other nodes are told this, so that they do not treat the claim as void.
+    /// The right to begin an epoch. Other nodes are told this, so that they do not treat the epoch claim as void.
     Claiming {
         seeds: Identities,
         /// Whether the cloud is asked about silent voters. If so, a failure of any kind needs a longer pause.

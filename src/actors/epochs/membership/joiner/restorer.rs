@@ -36,8 +36,8 @@ use super::survivors::find_survivor;
 use crate::archive::lineage::{Start, write_moved};
 use crate::archive::restore_record::Kept;
 use crate::archive::{
-    Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, ListedNode, Purpose, SnapshotName,
-    listed_nodes, restore_record, trial,
+    Archive, ArchiveError, ClaimRefused, EpochClaim, FoundSnapshot, ListedNode, Purpose,
+    SnapshotName, listed_nodes, restore_record, trial,
 };
 use crate::disk::reading::Source;
 use crate::disk::{Disk, position_of};
@@ -129,8 +129,8 @@ impl From<RestoreError> for Failure {
 /// What the archive and the disk contained before this node claimed anything.
 #[derive(Debug, Default)]
 pub(super) struct LoadedArchive {
-    /// The latest claim, even if it is void (its epoch never started).
-    latest_claim: Option<Claim>,
+    /// The latest epoch claim, even if it is void (its epoch never started).
+    latest_claim: Option<EpochClaim>,
     /// The newest snapshot's name, even if that snapshot could not be read.
     newest_name: Option<SnapshotName>,
     /// The newest snapshot that could be read.
@@ -183,7 +183,7 @@ impl LoadedArchive {
 
     /// The latest epoch in the archive and on the disks.
     fn cluster(&self) -> Option<ClusterId> {
-        let claimed = self.latest_claim.as_ref().map(Claim::cluster);
+        let claimed = self.latest_claim.as_ref().map(EpochClaim::cluster);
         let saved = self
             .snapshot
             .as_ref()
@@ -357,7 +357,7 @@ impl Restorer {
     async fn claim_in(
         archive: &Archive,
         latest: Option<u64>,
-        claim: &Claim,
+        claim: &EpochClaim,
     ) -> Result<(), RestoreError> {
         let stored_claim = archive.claim_after(latest, claim).await?;
         if stored_claim.claimant == claim.claimant && stored_claim != *claim {
@@ -380,7 +380,7 @@ impl Restorer {
         &mut self,
         loaded: &LoadedArchive,
         identities: &BTreeMap<String, Identity>,
-    ) -> Claim {
+    ) -> EpochClaim {
         let (cluster, epoch) = match loaded.cluster() {
             Some(latest) => (latest.id, latest.epoch.saturating_add(1)),
             None => (self.entropy.next_u64(), 0),
@@ -393,7 +393,7 @@ impl Restorer {
         if !identities.values().any(|identity| identity.id == config.id) {
             seeds.insert(contact.address.clone());
         }
-        Claim {
+        EpochClaim {
             cluster,
             epoch,
             purpose: Purpose::Bootstrap,
@@ -408,7 +408,7 @@ impl Restorer {
 
     fn start_epoch_message(
         &mut self,
-        claim: &Claim,
+        claim: &EpochClaim,
         LoadedArchive {
             snapshot,
             url,
@@ -523,7 +523,7 @@ mod tests {
         let time = "2026-11-22T00:00:00Z".to_owned();
         let archive = Archive::new(bucket.as_objects());
         archive
-            .claim(&Claim {
+            .claim(&EpochClaim {
                 time,
                 ..abandoned_claim
             })

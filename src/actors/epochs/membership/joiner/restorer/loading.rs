@@ -9,7 +9,7 @@ use rand::RngCore;
 use super::{Loaded, LoadedArchive, RestoreError, RestorePlan, Restorer, dead_epoch};
 use crate::archive::lineage::{Kin, Lineage};
 use crate::archive::ownership::{Contender, OwnershipError, is_by};
-use crate::archive::{Archive, ArchiveError, Claim, FoundSnapshot, SnapshotName};
+use crate::archive::{Archive, ArchiveError, EpochClaim, FoundSnapshot, SnapshotName};
 use crate::disk::position_of;
 
 /// How often a majority reads an archive that answers with errors. After a power cut, it may have the last minute.
@@ -209,7 +209,7 @@ impl Restorer {
     async fn ensure_is_over(
         &self,
         archive: &Archive,
-        claim: &Claim,
+        claim: &EpochClaim,
         plan: Option<&RestorePlan>,
     ) -> Result<(), RestoreError> {
         let (seeds, own) = (&self.config.seeds, &self.config.contact.address);
