@@ -18,7 +18,7 @@ use clap::Args;
 use kagero_client::output::{print, print_stderr};
 
 use self::groups::Group;
-use self::standings::{Answer, Standing, Standings};
+use self::standings::{Answer, RunFigures, Standings};
 use self::values::{Key, parse_key};
 use crate::rules::RuleArgs;
 use crate::sheet::{self, Sheet};
@@ -47,7 +47,7 @@ struct Comparison {
     /// The names of the cases that at least two runs have finished.
     cases: Vec<String>,
     standings: Standings,
-    overall: Vec<Standing>,
+    overall: Vec<RunFigures>,
     /// For each case, with `--group-by`.
     values: Vec<Option<String>>,
     groups: Vec<Group>,
@@ -128,17 +128,17 @@ impl Comparison {
         let mut warnings =
             Vec::from_iter(first_plan.and_then(|plan| sheet::other_inputs_warning(plan, sheets)));
         let runs = || sheets.iter().zip(&self.overall);
-        if runs().any(|(sheet, standing)| sheet.scores.len() > standing.cases) {
+        if runs().any(|(sheet, run_figures)| sheet.scores.len() > run_figures.cases) {
             warnings.push(format!(
                 "only the {count} cases that at least two runs have finished count"
             ));
         }
-        for (sheet, standing) in runs() {
+        for (sheet, run_figures) in runs() {
             let name = sheet.name();
-            if standing.cases < count {
+            if run_figures.cases < count {
                 warnings.push(format!(
                     "{name} has finished {} of the {count} cases, and is judged only by those",
-                    standing.cases
+                    run_figures.cases
                 ));
             }
             warnings.extend(

@@ -5,9 +5,9 @@
 
 mod channel;
 mod install;
-mod keeper;
 mod session;
 mod slot;
+mod slot_process;
 mod workspace;
 
 use std::collections::BTreeSet;
@@ -26,9 +26,9 @@ use kagero_client::output::print_stderr;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-pub(crate) use self::keeper::{Keeper, Killed};
 use self::session::Ended;
 pub(crate) use self::slot::Duty;
+pub(crate) use self::slot_process::{Killed, SlotProcess};
 
 const SUBCOMMAND: &str = "batch-runner";
 /// Where the pod's volume for the bundle and the cases' files is mounted.

@@ -16,7 +16,7 @@ use self::plot::Plots;
 use super::Comparison;
 use super::estimate::Verdict;
 use super::report::{self, Column};
-use super::standings::{Answer, Standing};
+use super::standings::{Answer, RunFigures};
 use super::values::{self, Key};
 use crate::results::{kept_path, log_path};
 
@@ -86,7 +86,7 @@ struct Page<'a> {
 }
 
 /// The first run, and then the others by falling gain.
-fn ranking(overall: &[Standing]) -> Vec<usize> {
+fn ranking(overall: &[RunFigures]) -> Vec<usize> {
     let gain = |run: &usize| overall[*run].gain.unwrap_or(f64::NEG_INFINITY);
     let mut runs: Vec<_> = (0..overall.len()).collect();
     runs[1..].sort_by(|a, b| gain(b).total_cmp(&gain(a)));
@@ -201,13 +201,13 @@ impl Page<'_> {
         let plots =
             (!self.values.is_empty()).then(|| Plots::new(standings, &self.values, &self.key));
         let card = |run: usize| {
-            let standing = &overall[run];
+            let run_figures = &overall[run];
             let heading = [
                 Html::of("span", "", report::run_name(self.comparison, run)),
                 Html::of(
                     "span",
-                    &format!("verdict {}", verdict(standing)),
-                    judgement(standing).unwrap_or_default(),
+                    &format!("verdict {}", verdict(run_figures)),
+                    judgement(run_figures).unwrap_or_default(),
                 ),
             ];
             let loss = |(case, gain): (usize, f64)| {
@@ -319,15 +319,15 @@ impl Page<'_> {
     }
 }
 
-fn verdict(standing: &Standing) -> &'static str {
-    standing.verdict.map_or("", Verdict::word)
+fn verdict(run_figures: &RunFigures) -> &'static str {
+    run_figures.verdict.map_or("", Verdict::word)
 }
 
-fn judgement(standing: &Standing) -> Option<String> {
+fn judgement(run_figures: &RunFigures) -> Option<String> {
     Some(format!(
         "{}, {}",
-        report::gain(standing)?,
-        verdict(standing)
+        report::gain(run_figures)?,
+        verdict(run_figures)
     ))
 }
 

@@ -5,7 +5,7 @@ use kagero_client::output::table;
 use super::Comparison;
 use super::estimate::{Change, Verdict};
 use super::groups::Group;
-use super::standings::{Answer, Standing};
+use super::standings::{Answer, RunFigures};
 use crate::rules::Direction;
 use crate::sheet::Sheet;
 use crate::summary::{printable, rounded};
@@ -59,7 +59,7 @@ pub fn run_columns(comparison: &Comparison) -> Vec<Column> {
             .map(|run| cell(run).unwrap_or_default())
             .collect(),
     };
-    let judged = |run: usize| Some(&overall[run]).filter(|standing| standing.gain.is_some());
+    let judged = |run: usize| Some(&overall[run]).filter(|run_figures| run_figures.gain.is_some());
     let mut columns = vec![
         column("RUN", &|run| Some(run_name(comparison, run))),
         column("RELATIVE", &|run| overall[run].relative.map(percent)),
@@ -92,10 +92,10 @@ pub fn run_columns(comparison: &Comparison) -> Vec<Column> {
 
 /// A row for each run, and a column for each group.
 pub fn group_columns(comparison: &Comparison) -> Vec<Column> {
-    let cell = |standing: &Standing| {
-        let figure = standing.relative.map(percent);
-        let figure = figure.or(standing.mean_of_valid.map(|mean| rounded(mean, 7)));
-        let verdict = standing.verdict.filter(|one| *one != Verdict::Noise);
+    let cell = |run_figures: &RunFigures| {
+        let figure = run_figures.relative.map(percent);
+        let figure = figure.or(run_figures.mean_of_valid.map(|mean| rounded(mean, 7)));
+        let verdict = run_figures.verdict.filter(|one| *one != Verdict::Noise);
         let verdict = verdict.map_or("", Verdict::word);
         format!("{} {verdict}", figure.unwrap_or_default())
     };
@@ -168,8 +168,8 @@ pub fn conclusion(comparison: &Comparison) -> Vec<String> {
 }
 
 /// The mean gain, and half the width of its interval.
-pub fn gain(standing: &Standing) -> Option<String> {
-    let (gain, [_, high]) = standing.gain.zip(standing.gain_interval)?;
+pub fn gain(run_figures: &RunFigures) -> Option<String> {
+    let (gain, [_, high]) = run_figures.gain.zip(run_figures.gain_interval)?;
     Some(format!("{} ± {}", signed(gain), rounded(high - gain, 2)))
 }
 

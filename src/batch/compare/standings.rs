@@ -48,7 +48,7 @@ pub struct Standings {
 /// The figures of one run for some cases.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Standing {
+pub struct RunFigures {
     /// How many of them it has finished. The other figures are of those.
     pub cases: usize,
     /// The mean share, in percent of the best scores.
@@ -142,9 +142,9 @@ impl Standings {
             .unzip()
     }
 
-    /// One standing for each run.
-    pub fn among(&self, cases: &[usize]) -> Vec<Standing> {
-        let standing = |run: usize| {
+    /// The figures of each run.
+    pub fn among(&self, cases: &[usize]) -> Vec<RunFigures> {
+        let run_figures = |run: usize| {
             let cases = cases.iter().copied();
             let cases = cases.filter(|case| self.has_finished(run, *case));
             let valid = cases.clone().filter_map(|case| self.valid(run, case));
@@ -152,7 +152,7 @@ impl Standings {
             let estimate = Estimate::of(gains.clone()).filter(|_| run > 0);
             let earned = finite(mean(cases.clone().map(|case| self.earned[run][case])));
             let count = cases.count();
-            Standing {
+            RunFigures {
                 cases: count,
                 relative: earned.filter(|_| self.has_shares),
                 invalid: count - valid.clone().count(),
@@ -164,7 +164,7 @@ impl Standings {
                 verdict: estimate.map(Estimate::verdict),
             }
         };
-        (0..self.earned.len()).map(standing).collect()
+        (0..self.earned.len()).map(run_figures).collect()
     }
 
     fn has_finished(&self, run: usize, case: usize) -> bool {
@@ -184,7 +184,7 @@ mod tests {
         scores.iter().map(run).collect()
     }
 
-    fn second(scores: &[Vec<Option<f64>>], direction: Direction) -> Standing {
+    fn second(scores: &[Vec<Option<f64>>], direction: Direction) -> RunFigures {
         let rules = Rules {
             direction: Some(direction),
             ..Rules::default()
@@ -200,9 +200,13 @@ mod tests {
         for (direction, gain) in [(Direction::Maximize, -25.0), (Direction::Minimize, -75.0)] {
             for mark in [None, Some(0.0), Some(-1.0), Some(-1e9)] {
                 let scores = [vec![Some(4.0), Some(4.0)], vec![Some(8.0), mark]];
-                let standing = second(&scores, direction);
+                let run_figures = second(&scores, direction);
                 assert_eq!(
-                    (standing.invalid, standing.mean_of_valid, standing.gain),
+                    (
+                        run_figures.invalid,
+                        run_figures.mean_of_valid,
+                        run_figures.gain
+                    ),
                     (1, Some(8.0), Some(gain)),
                     "{direction:?} {mark:?}"
                 );
@@ -276,12 +280,12 @@ mod tests {
             let a: Vec<_> = (0..40).map(|case| Some(offset + f64::from(case))).collect();
             let mut b: Vec<_> = a.iter().map(|score| score.map(|one| one - 1.0)).collect();
             b[..8].fill(invalid);
-            let standing = second(&[a, b], Direction::Minimize);
+            let run_figures = second(&[a, b], Direction::Minimize);
             assert_eq!(
-                (standing.verdict, standing.wins, standing.losses),
+                (run_figures.verdict, run_figures.wins, run_figures.losses),
                 (Some(Verdict::Worse), 32, 8)
             );
-            assert_eq!(standing.relative, (offset > 0.0).then_some(80.0));
+            assert_eq!(run_figures.relative, (offset > 0.0).then_some(80.0));
         }
     }
 
@@ -298,9 +302,9 @@ mod tests {
         ] {
             let (a, mut b) = (vec![Some(right); 40], vec![Some(right); 40]);
             b[..count].fill(wrong);
-            let standing = second(&[a, b], direction);
+            let run_figures = second(&[a, b], direction);
             assert_eq!(
-                (standing.verdict, standing.invalid, standing.losses),
+                (run_figures.verdict, run_figures.invalid, run_figures.losses),
                 (Some(Verdict::Worse), count, count),
                 "{direction:?} {right} {wrong:?}"
             );
@@ -317,8 +321,12 @@ mod tests {
                 ..Rules::default()
             };
             let scores = [None, Some(low), Some(9.0)].map(|score| vec![score; 2]);
-            let standing = &Standings::new(finished(&scores), rules).among(&[0, 1])[1];
-            assert_eq!((standing.invalid, standing.wins), (0, 2), "{direction:?}");
+            let run_figures = &Standings::new(finished(&scores), rules).among(&[0, 1])[1];
+            assert_eq!(
+                (run_figures.invalid, run_figures.wins),
+                (0, 2),
+                "{direction:?}"
+            );
         }
     }
 }

@@ -14,7 +14,7 @@ use super::queue::Hand;
 use super::{SHOW_INTERVAL, Undone, stop_signal};
 use crate::bundle;
 use crate::protocol::{Outcome, Setup};
-use crate::runner::{Duty, Keeper, Killed, physical_cores};
+use crate::runner::{Duty, Killed, SlotProcess, physical_cores};
 
 /// In the run's folder, whose lock protects it.
 const WORK_FOLDER: &str = ".work";
@@ -43,7 +43,7 @@ pub async fn work(course: &Course, undone: &mut Undone) -> anyhow::Result<()> {
         removed => removed.with_context(|| format!("removing {}", folder.display())),
     };
     remove()?;
-    let mut keepers = Vec::new();
+    let mut processes = Vec::new();
     let showing = async {
         loop {
             sleep(SHOW_INTERVAL).await;
@@ -51,12 +51,12 @@ pub async fn work(course: &Course, undone: &mut Undone) -> anyhow::Result<()> {
         }
     };
     let outcome = tokio::select! {
-        outcome = run_all(course, &setup, &folder, &mut keepers) => outcome,
+        outcome = run_all(course, &setup, &folder, &mut processes) => outcome,
         error = stopped => Err(error),
         never = showing => never,
     };
     course.screen.finish();
-    let stops = join_all(keepers.into_iter().map(Keeper::stop)).await;
+    let stops = join_all(processes.into_iter().map(SlotProcess::stop)).await;
     let stopped = stops.into_iter().collect::<io::Result<()>>();
     let removed = stopped.context("ending the slots").and_then(|()| remove());
     let what = format!("{} is left", folder.display());
@@ -64,33 +64,33 @@ pub async fn work(course: &Course, undone: &mut Undone) -> anyhow::Result<()> {
     outcome
 }
 
-/// The caller owns the keepers, so that it can wait for their end also when it cancels this.
+/// The caller owns the slots' processes, so that it can wait for their end also when it cancels this.
 async fn run_all(
     course: &Course,
     setup: &Setup,
     folder: &Path,
-    keepers: &mut Vec<Keeper>,
+    processes: &mut Vec<SlotProcess>,
 ) -> anyhow::Result<()> {
     bundle::unpack(&*course.prepared.bundle.packed, folder).context("copying the files")?;
     if setup.build.is_some() {
-        keepers.push(Keeper::start(setup, folder, Duty::Build).await?);
-        if let Some(failure) = keepers[0].build().await.context("--build")? {
+        processes.push(SlotProcess::start(setup, folder, Duty::Build).await?);
+        if let Some(failure) = processes[0].build().await.context("--build")? {
             return Err(anyhow!(BuildFailed(failure)));
         }
     }
-    let first = keepers.len();
+    let first = processes.len();
     for number in 0..setup.slots {
-        keepers.push(Keeper::start(setup, folder, Duty::Cases(number)).await?);
+        processes.push(SlotProcess::start(setup, folder, Duty::Cases(number)).await?);
     }
     let next = || course.queue.borrow_mut().deal(&mut Hand::new(), 1);
-    let feed = async |(number, keeper): (usize, &mut Keeper)| {
+    let feed = async |(number, process): (usize, &mut SlotProcess)| {
         let mut run_next = async || {
             let Some(index) = next() else {
                 return Ok(None);
             };
-            match keeper.run(course.case(index)?).await {
+            match process.run(course.case(index)?).await {
                 Err(error) if error.is::<Killed>() => {
-                    *keeper = Keeper::start(setup, folder, Duty::Cases(number)).await?;
+                    *process = SlotProcess::start(setup, folder, Duty::Cases(number)).await?;
                     Ok(Some(Outcome::lost(index, Killed.to_string())))
                 }
                 outcome => outcome.map(Some),
@@ -105,7 +105,7 @@ async fn run_all(
         }
         anyhow::Ok(())
     };
-    let slots = keepers[first..].iter_mut().enumerate().map(feed);
+    let slots = processes[first..].iter_mut().enumerate().map(feed);
     try_join_all(slots).await.map(drop)
 }
 

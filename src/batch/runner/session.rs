@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::channel::receive;
-use super::{Duty, KILLED_DELAY, Keeper, Killed, mounted, physical_cores};
+use super::{Duty, KILLED_DELAY, Killed, SlotProcess, mounted, physical_cores};
 use crate::bundle::{self, BIN};
 use crate::protocol::{HEARTBEAT_INTERVAL, Order, REVISION, Report, VERSION, encode};
 
@@ -102,7 +102,7 @@ async fn obey(
         })
         .await?;
     let mut packed = File::create(work.join(PACKED))?;
-    let (mut free, mut waiting) = (Vec::<Keeper>::new(), VecDeque::new());
+    let (mut free, mut waiting) = (Vec::<SlotProcess>::new(), VecDeque::new());
     let mut buffer = BytesMut::new();
     let mut running = FuturesUnordered::new();
     loop {
@@ -130,7 +130,7 @@ async fn obey(
                         run_blocking(move || unpack(&work, has_image)).await.context("unpacking the bundle")?;
                     }
                     if setup.build.is_some() && !work.join(BUILT_MARK).exists() {
-                        let mut builder = Keeper::start(&setup, work, Duty::Build).await?;
+                        let mut builder = SlotProcess::start(&setup, work, Duty::Build).await?;
                         if let Some(failure) = builder.build().await? {
                             reports.send(Report::BuildFailed(failure)).await?;
                             return Ok(Ended::Dismissed);
@@ -138,7 +138,7 @@ async fn obey(
                         fs::write(work.join(BUILT_MARK), "")?;
                     }
                     for number in 0..setup.slots {
-                        free.push(Keeper::start(&setup, work, Duty::Cases(number)).await?);
+                        free.push(SlotProcess::start(&setup, work, Duty::Cases(number)).await?);
                     }
                     reports.send(Report::Ready).await?;
                 }

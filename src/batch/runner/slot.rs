@@ -1,4 +1,4 @@
-//! A slot: the process that runs one case after the other for a [`Keeper`](super::keeper::Keeper).
+//! A slot: the process that runs one case after the other for a [`SlotProcess`](super::slot_process::SlotProcess).
 //!
 //! It is a process so that all its descendants belong to one case: it adopts the orphans, counts their time, and kills
 //! them, also when its parent dies. It starts in the folder with the unpacked bundle.
@@ -44,7 +44,7 @@ pub type Answer<T> = Result<T, String>;
 
 /// Runs a slot, and ends what that leaves if it is killed. On a runner, the end of the container does this.
 ///
-/// This process has no other descendants. It shares the slot's socket, so the keeper learns of the end only afterwards.
+/// This process has no other descendants. It shares the slot's socket, so the parent learns of the end only afterwards.
 pub async fn guard() -> anyhow::Result<()> {
     machine::adopt_orphans().context("becoming a subreaper")?;
     let mut slot = Command::new(std::env::current_exe()?);

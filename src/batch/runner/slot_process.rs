@@ -1,4 +1,4 @@
-//! [`Keeper`]: the parent's handle of a [slot](super::slot)'s process.
+//! [`SlotProcess`]: the parent's handle of a [slot](super::slot)'s process.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -26,12 +26,12 @@ impl fmt::Display for Killed {
 }
 
 /// When it is dropped, the slot kills its case and ends.
-pub struct Keeper {
+pub struct SlotProcess {
     channel: Channel,
     process: Child,
 }
 
-impl Keeper {
+impl SlotProcess {
     /// `work` holds the unpacked bundle.
     pub async fn start(setup: &Setup, work: &Path, duty: Duty) -> anyhow::Result<Self> {
         let mut command = if setup.has_image {
