@@ -39,7 +39,7 @@ use tokio::time::{Instant, sleep};
 use super::backup::depot::{ClaimId, Comparison, Holding, Occasion};
 use super::backup::writer::FolderWriter;
 use super::backup::{NO_STORE, WRITER};
-use super::folders::catalog::{FolderRecord, Standing};
+use super::folders::catalog::{FolderRecord, FolderRole};
 use super::folders::provision::{new_record, next_folder};
 use super::folders::state::{claim_key, claim_of, key_of, volume_key};
 use super::volume_support::NodeVolumes;
@@ -153,10 +153,10 @@ impl NodeVolumes {
             }
             let (megabytes, seconds) = (bytes / 1_000_000, start_time.elapsed().as_secs_f64());
             let hand_over =
-                |record: &mut FolderRecord| record.standing = Standing::HandedOver { move_id };
+                |record: &mut FolderRecord| record.role = FolderRole::HandedOver { move_id };
             if let Err(error) = self
                 .catalog
-                .update(folder, Standing::Current, hand_over)
+                .update(folder, FolderRole::Current, hand_over)
                 .await
             {
                 // The move goes on: the disk may be about to vanish, and then the data would be lost.
@@ -259,7 +259,7 @@ impl NodeVolumes {
         let store = self.objects()?.url();
         // An old copy must not get a new generation by moving.
         if let Some(record) = self.catalog.get(folder)
-            && record.standing != (Standing::HandedOver { move_id })
+            && record.role != (FolderRole::HandedOver { move_id })
         {
             if let Some(objection) = record.objection(folder) {
                 return Err(objection);
@@ -334,7 +334,7 @@ impl NodeVolumes {
         };
         let is_its_copy = |folder: &String| {
             self.catalog.get(folder).is_some_and(|record| {
-                record.standing == Standing::HandedOver { move_id }
+                record.role == FolderRole::HandedOver { move_id }
                     && claim.uid.as_ref() == Some(&record.claim_uid)
                     && self.deps.runtime.has_folder(folder)
             })
@@ -469,7 +469,7 @@ impl NodeVolumes {
             let (depot, is_damaged) = (self.own_depot()?.clone(), Rc::new(Cell::new(false)));
             let (seen, record) = (
                 is_damaged.clone(),
-                new_record(claim, Standing::Arrived { copy }),
+                new_record(claim, FolderRole::Arrived { copy }),
             );
             let content =
                 stream::once(async move { depot.fetch_move(&object).await.map(|it| it.content) })

@@ -1,7 +1,7 @@
 //! [`Catalog`]: what each folder on this node's disk is, and whether pods may use it.
 //!
 //! The cluster's state can go back in time, when it is restored from a snapshot. A disk cannot. So each folder has a
-//! record on its own disk, and the record decides: of all copies of a volume, at most one is [`Standing::Current`].
+//! record on its own disk, and the record decides: of all copies of a volume, at most one is [`FolderRole::Current`].
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// What a folder is to its claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub(crate) enum Standing {
+pub(crate) enum FolderRole {
     /// It has the claim's newest data, as far as this node knows.
     Current,
     /// It was downloaded in a move, and no pod has used it yet. `copy` is random, and tells two downloads apart.
@@ -63,11 +63,12 @@ pub(crate) struct FolderRecord {
     pub(crate) volume: String,
     /// See `control/volumes/found.rs`.
     pub(crate) generation: u64,
-    pub(crate) standing: Standing,
+    #[serde(rename = "standing")]
+    pub(crate) role: FolderRole,
     /// The node in that PersistentVolume, if one has named the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<String>,
-    /// Whether a [`Standing::Replaced`] folder may have writes that are nowhere else, and nobody has dismissed it.
+    /// Whether a [`FolderRole::Replaced`] folder may have writes that are nowhere else, and nobody has dismissed it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_listed: bool,
 }
@@ -76,9 +77,9 @@ impl FolderRecord {
     /// What a folder's name says. That is all there is for a folder of a release without records.
     fn from_name(folder: &str) -> Option<Self> {
         // An interrupted download leaves a folder whose name has a suffix.
-        let (name, standing) = match folder.split_once('~') {
-            Some((name, _)) => (name, Standing::Released),
-            None => (folder, Standing::Current),
+        let (name, role) = match folder.split_once('~') {
+            Some((name, _)) => (name, FolderRole::Released),
+            None => (folder, FolderRole::Current),
         };
         let (claim, uid, generation) = parse_folder_name(name)?;
         Some(Self {
@@ -86,7 +87,7 @@ impl FolderRecord {
             claim_uid: uid.to_owned(),
             volume: format!("pvc-{uid}"),
             generation,
-            standing,
+            role,
             node: None,
             is_listed: false,
         })
@@ -95,7 +96,7 @@ impl FolderRecord {
     fn decode(folder: &str, stored: &[u8]) -> Option<Self> {
         serde_json::from_slice(stored).ok().or_else(|| {
             Some(Self {
-                standing: Standing::Unknown,
+                role: FolderRole::Unknown,
                 ..Self::from_name(folder)?
             })
         })
@@ -104,21 +105,22 @@ impl FolderRecord {
     /// Whether the folder may have the newest data for a claim of its name, which has this UID or does not exist. The
     /// copy of a move may, if the claim that was moving is gone: then nothing shows that the move was completed.
     pub(crate) fn may_be_newest(&self, claim_uid: Option<&str>) -> bool {
-        match self.standing {
-            Standing::Current => true,
-            Standing::Arrived { .. } | Standing::HandedOver { .. } | Standing::Unknown => {
+        match self.role {
+            FolderRole::Current => true,
+            FolderRole::Arrived { .. } | FolderRole::HandedOver { .. } | FolderRole::Unknown => {
                 claim_uid != Some(&self.claim_uid)
             }
-            Standing::Prepared | Standing::Replaced | Standing::Redundant | Standing::Released => {
-                false
-            }
+            FolderRole::Prepared
+            | FolderRole::Replaced
+            | FolderRole::Redundant
+            | FolderRole::Released => false,
         }
     }
 
     /// The rank with which the folder is announced.
     pub(crate) fn rank(&self) -> Rank {
-        match self.standing {
-            Standing::Replaced => Rank::GivenUp,
+        match self.role {
+            FolderRole::Replaced => Rank::GivenUp,
             _ => Rank::MayBeNewest,
         }
     }
@@ -139,22 +141,22 @@ impl FolderRecord {
 
     /// Why no pod may use the folder; `None` if pods may.
     pub(crate) fn objection(&self, folder: &str) -> Option<String> {
-        let why = match self.standing {
-            Standing::Current | Standing::Released => return None,
-            Standing::Arrived { .. } => {
+        let why = match self.role {
+            FolderRole::Current | FolderRole::Released => return None,
+            FolderRole::Arrived { .. } => {
                 "has just been moved here, and is not yet known to be the only copy in use"
             }
-            Standing::HandedOver { .. } => {
+            FolderRole::HandedOver { .. } => {
                 "was handed over to another node, which may have newer data"
             }
-            Standing::Prepared => "was filled for a restore that has not switched to it",
-            Standing::Replaced => "is an older copy: the claim had a newer folder after it",
-            Standing::Redundant => {
+            FolderRole::Prepared => "was filled for a restore that has not switched to it",
+            FolderRole::Replaced => "is an older copy: the claim had a newer folder after it",
+            FolderRole::Redundant => {
                 return Some(format!(
                     "folder {folder} was replaced, and may be partly removed. `kagero backup restore` brings its data back"
                 ));
             }
-            Standing::Unknown => "has a damaged record, so it may be an older copy",
+            FolderRole::Unknown => "has a damaged record, so it may be an older copy",
         };
         let advice = self.override_advice(folder);
         Some(format!(
@@ -304,15 +306,15 @@ impl Catalog {
         Ok(())
     }
 
-    /// Changes a record, if there is one and its standing is still `expected`.
+    /// Changes a record, if there is one and its role is still `expected`.
     pub(crate) async fn update(
         &self,
         folder: &str,
-        expected: Standing,
+        expected: FolderRole,
         change: impl FnOnce(&mut FolderRecord),
     ) -> Result<(), String> {
         self.replace(folder, |mut record| {
-            if let Some(record) = record.as_mut().filter(|record| record.standing == expected) {
+            if let Some(record) = record.as_mut().filter(|record| record.role == expected) {
                 change(record);
             }
             record

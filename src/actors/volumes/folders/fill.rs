@@ -14,7 +14,7 @@ use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_resource::cache::storage::{RESTORE_FROM, annotation};
 use tokio::time::{Instant, sleep};
 
-use super::catalog::Standing;
+use super::catalog::FolderRole;
 use super::provision::{new_record, next_folder};
 use super::state::{claim_key, key_of};
 use crate::backup::NO_STORE;
@@ -149,7 +149,7 @@ impl NodeVolumes {
             let depot = self.depots.any.as_ref().ok_or(NO_STORE)?;
             let fetched = depot.fetch(&ClaimId::of(meta), &object).await;
             let fetched = fetched.map_err(|failure| failure.to_string())?;
-            let mut record = new_record(claim, Standing::Current);
+            let mut record = new_record(claim, FolderRole::Current);
             if record.claim_uid == backup.uid && record.generation <= backup.generation {
                 // The state has forgotten the folder that made this backup.
                 record.generation = self.now_seconds().max(backup.generation.saturating_add(1));

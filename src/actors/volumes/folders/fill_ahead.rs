@@ -12,7 +12,7 @@ use kagero_resource::cache::storage::folder_node;
 use kagero_store::View;
 use tokio::time::{Instant, sleep};
 
-use super::catalog::{FolderRecord, Standing};
+use super::catalog::{FolderRecord, FolderRole};
 use super::fill::task_name;
 use super::provision::new_record;
 use super::state::{State, claim_key, claim_of, key_of, volume_key};
@@ -155,7 +155,7 @@ impl NodeVolumes {
         }
         let record = FolderRecord {
             generation: order.generation,
-            ..new_record(&claim, Standing::Prepared)
+            ..new_record(&claim, FolderRole::Prepared)
         };
         let size = local_path::size_limit_for_claim(&claim, &class);
         tokio::select! {

@@ -19,7 +19,7 @@ use super::super::backup::WRITER;
 use super::super::backup::writer::record_empty_start;
 use super::super::volume_support::NodeVolumes;
 use super::RETRY_DELAY;
-use super::catalog::{FolderRecord, Standing};
+use super::catalog::{FolderRecord, FolderRole};
 use super::state::{State, claim_of, key_of};
 
 /// The record of a current folder, according to its volume.
@@ -30,7 +30,7 @@ fn record_from_volume(volume: &PersistentVolume) -> FolderRecord {
         claim_uid: claim.uid.unwrap_or_default(),
         volume: volume.metadata.name.clone().unwrap_or_default(),
         generation: volume_generation(volume),
-        standing: Standing::Current,
+        role: FolderRole::Current,
         node: folder_node(volume).map(str::to_owned),
         is_listed: false,
     }
@@ -84,18 +84,18 @@ impl NodeVolumes {
             return Ok(());
         };
         let generation = volume_generation(volume);
-        match record.standing {
-            Standing::Current if record.generation > generation => {
+        match record.role {
+            FolderRole::Current if record.generation > generation => {
                 let request = local_path::set_generation_request(volume, record.generation);
                 self.deps.submit(request).await?;
             }
-            Standing::Current if phase(claim) == "Bound" => {
+            FolderRole::Current if phase(claim) == "Bound" => {
                 self.finish_choice(state, claim, folder).await?;
             }
-            Standing::Arrived { .. } if phase(claim) == "Bound" => {
+            FolderRole::Arrived { .. } if phase(claim) == "Bound" => {
                 self.start_taking(folder, &record);
             }
-            Standing::HandedOver { move_id }
+            FolderRole::HandedOver { move_id }
                 if !own_phase.is_between_folders() && own_phase != Phase::Leaving(move_id) =>
             {
                 // The move was cancelled or forgotten. The conditional write proves that it is over, and its id is not
@@ -107,7 +107,7 @@ impl NodeVolumes {
                     self.start_taking(folder, &record);
                 }
             }
-            Standing::Replaced | Standing::Redundant | Standing::Unknown => {
+            FolderRole::Replaced | FolderRole::Redundant | FolderRole::Unknown => {
                 let message = record.objection(folder).unwrap_or_default();
                 self.warn_on_record(&record, "FolderNotCurrent", &message);
             }
@@ -189,10 +189,10 @@ impl NodeVolumes {
         choice: Option<&str>,
         claim: Option<&PersistentVolumeClaim>,
     ) -> Result<(), String> {
-        let standing = self.catalog.get(folder).map(|record| record.standing);
+        let role = self.catalog.get(folder).map(|record| record.role);
         let has_moved = matches!(
-            standing,
-            Some(Standing::HandedOver { .. } | Standing::Replaced)
+            role,
+            Some(FolderRole::HandedOver { .. } | FolderRole::Replaced)
         );
         let mut record = record_from_volume(volume);
         let meta = &volume.metadata;
@@ -295,16 +295,16 @@ impl NodeVolumes {
         let dismiss = |record: &mut FolderRecord| record.is_listed = false;
         if self.catalog.get(folder).is_some_and(|it| it.is_listed) {
             self.catalog
-                .update(folder, Standing::Replaced, dismiss)
+                .update(folder, FolderRole::Replaced, dismiss)
                 .await?;
         }
-        let release = |record: &mut FolderRecord| record.standing = Standing::Released;
+        let release = |record: &mut FolderRecord| record.role = FolderRole::Released;
         let record = self
             .catalog
             .get(folder)
             .filter(|record| record.may_be_newest(None));
-        let standing = record.map_or(Standing::Current, |record| record.standing);
-        self.catalog.update(folder, standing, release).await
+        let role = record.map_or(FolderRole::Current, |record| record.role);
+        self.catalog.update(folder, role, release).await
     }
 }
 
@@ -320,19 +320,21 @@ fn updated_record(
         return expected;
     };
     let newest = record.generation.max(expected.generation);
-    let (standing, generation) = match (record.standing, chosen_at) {
+    let (role, generation) = match (record.role, chosen_at) {
         // A release without records has saved the folder, or the disk was full then.
-        (Standing::Current | Standing::Released, _) => match *phase {
-            Phase::Saved(move_id) if move_id > newest => (Standing::HandedOver { move_id }, newest),
-            _ => (Standing::Current, newest),
+        (FolderRole::Current | FolderRole::Released, _) => match *phase {
+            Phase::Saved(move_id) if move_id > newest => {
+                (FolderRole::HandedOver { move_id }, newest)
+            }
+            _ => (FolderRole::Current, newest),
         },
         // Parts of it may be gone.
-        (Standing::Redundant, _) => (Standing::Redundant, record.generation),
+        (FolderRole::Redundant, _) => (FolderRole::Redundant, record.generation),
         // A move or a refill that is in progress is not disturbed.
         (_, Some(now)) if !phase.is_between_folders() => {
-            (Standing::Current, now.max(newest.saturating_add(1)))
+            (FolderRole::Current, now.max(newest.saturating_add(1)))
         }
-        (standing, _) => (standing, record.generation),
+        (role, _) => (role, record.generation),
     };
     assert!(
         generation >= record.generation,
@@ -340,8 +342,8 @@ fn updated_record(
     );
     FolderRecord {
         generation,
-        standing,
-        is_listed: record.is_listed && standing == Standing::Replaced,
+        role,
+        is_listed: record.is_listed && role == FolderRole::Replaced,
         ..expected
     }
 }

@@ -13,7 +13,7 @@ use kagero_env::objects::{Objects, ObjectsError};
 use tokio::time::{sleep, timeout};
 
 use super::super::volume_support::NodeVolumes;
-use super::catalog::{FolderRecord, Standing};
+use super::catalog::{FolderRecord, FolderRole};
 
 /// The size limit of an owner object. It holds a node's name and a folder's name.
 const OWNER_BYTES_MAX: u64 = 4 << 10;
@@ -25,9 +25,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 impl NodeVolumes {
     /// Starts to make a folder current that has arrived or was handed over, unless another copy was faster.
     pub(super) fn start_taking(&self, folder: &str, record: &FolderRecord) {
-        let (move_id, copy) = match record.standing {
-            Standing::Arrived { copy } => (record.generation, copy),
-            Standing::HandedOver { move_id } => (move_id, 0),
+        let (move_id, copy) = match record.role {
+            FolderRole::Arrived { copy } => (record.generation, copy),
+            FolderRole::HandedOver { move_id } => (move_id, 0),
             _ => return,
         };
         let task_name = format!("take {folder} {move_id} {copy}");
@@ -80,8 +80,8 @@ impl NodeVolumes {
         if newest_move_id != move_id || owner != own_name {
             return Ok(owner.split(' ').next().map(str::to_owned));
         }
-        let made_current = self.catalog.update(folder, record.standing, |record| {
-            (record.standing, record.generation) = (Standing::Current, move_id);
+        let made_current = self.catalog.update(folder, record.role, |record| {
+            (record.role, record.generation) = (FolderRole::Current, move_id);
         });
         made_current.await.map(|()| None)
     }

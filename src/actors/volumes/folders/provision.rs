@@ -14,7 +14,7 @@ use kagero_resource::cache::claim_phase::{Attachment, Phase, refilled_generation
 use kagero_resource::cache::storage::{GENERATION, START_EMPTY, USE_FOLDER, annotation};
 
 use super::super::volume_support::NodeVolumes;
-use super::catalog::{FolderRecord, Standing};
+use super::catalog::{FolderRecord, FolderRole};
 use super::fill;
 use super::state::{State, key_of, volume_key};
 
@@ -24,13 +24,13 @@ pub(crate) fn next_folder(claim: &ObjectMeta) -> String {
 }
 
 /// The record of the folder that a claim gets next.
-pub(crate) fn new_record(claim: &PersistentVolumeClaim, standing: Standing) -> FolderRecord {
+pub(crate) fn new_record(claim: &PersistentVolumeClaim, role: FolderRole) -> FolderRecord {
     FolderRecord {
         claim: key_of(&claim.metadata),
         claim_uid: claim.metadata.uid.clone().unwrap_or_default(),
         volume: local_path::volume_name(&claim.metadata),
         generation: claim_generation(claim, None),
-        standing,
+        role,
         node: None,
         is_listed: false,
     }
@@ -67,19 +67,19 @@ impl NodeVolumes {
         if self.is_running(&fill::task_name(&folder)) {
             return Ok(());
         }
-        let switch = |record: &mut FolderRecord| record.standing = Standing::Current;
+        let switch = |record: &mut FolderRecord| record.role = FolderRole::Current;
         if self
             .catalog
             .get(&folder)
-            .is_some_and(|record| record.standing == Standing::Prepared)
+            .is_some_and(|record| record.role == FolderRole::Prepared)
         {
             self.catalog
-                .update(&folder, Standing::Prepared, switch)
+                .update(&folder, FolderRole::Prepared, switch)
                 .await?;
         }
-        let standing = self.catalog.get(&folder).map(|record| record.standing);
+        let role = self.catalog.get(&folder).map(|record| record.role);
         let exists = self.deps.runtime.has_folder(&folder);
-        let has_moved = !exists && matches!(standing, Some(Standing::HandedOver { .. }));
+        let has_moved = !exists && matches!(role, Some(FolderRole::HandedOver { .. }));
         if has_moved && annotation(meta, USE_FOLDER) != Some(START_EMPTY) {
             return Err(format!(
                 "the claim had a volume, which moved to another node. That node attaches it when it joins. To start \
@@ -94,9 +94,9 @@ impl NodeVolumes {
         }
         let class = state.class_of(claim).await?;
         // A power cut may have torn the record of an earlier attempt.
-        let is_unfinished = matches!(standing, None | Some(Standing::Unknown));
+        let is_unfinished = matches!(role, None | Some(FolderRole::Unknown));
         if !exists || (is_unfinished && self.catalog.is_empty(&folder).await?) {
-            let mut record = new_record(claim, Standing::Current);
+            let mut record = new_record(claim, FolderRole::Current);
             if annotation(meta, USE_FOLDER) == Some(START_EMPTY) && interval_of(meta).is_some() {
                 // Its backups must count more than those of a folder that the state has forgotten.
                 record.generation = record.generation.max(self.now_seconds());
@@ -175,7 +175,7 @@ impl NodeVolumes {
         generation: u64,
     ) -> Result<(), String> {
         let (attached, node) = (
-            new_record(claim, Standing::Current),
+            new_record(claim, FolderRole::Current),
             self.deps.node.as_str(),
         );
         let exists = self.deps.runtime.has_folder(folder);
@@ -209,7 +209,7 @@ impl NodeVolumes {
             ..attached
         };
         self.catalog
-            .update(folder, found.standing, |record| *record = attached)
+            .update(folder, found.role, |record| *record = attached)
             .await?;
         // No size: the folder keeps the file system that it has.
         let path = self.make_folder(folder, None).await?;

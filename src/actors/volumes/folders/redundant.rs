@@ -7,13 +7,13 @@ use kagero_records::claim_requests::held_backups;
 use tokio::time::sleep;
 
 use super::RETRY_DELAY;
-use super::catalog::{FolderRecord, Standing};
+use super::catalog::{FolderRecord, FolderRole};
 use super::state::{State, volume_key};
 use crate::backup::writer::StampedBackup;
 use crate::volume_support::NodeVolumes;
 
 impl NodeVolumes {
-    /// Begins the check, if it can succeed. After it, the folder is [`Standing::Redundant`], or this returns false.
+    /// Begins the check, if it can succeed. After it, the folder is [`FolderRole::Redundant`], or this returns false.
     pub(super) async fn may_be_redundant(
         &self,
         state: &State,
@@ -77,7 +77,7 @@ impl NodeVolumes {
         }
         ensure_unchanged().await?;
         let marked = FolderRecord {
-            standing: Standing::Redundant,
+            role: FolderRole::Redundant,
             is_listed: false,
             ..record.clone()
         };
@@ -100,7 +100,9 @@ impl NodeVolumes {
     pub(super) async fn remove_redundant(&self, folder: &str) -> Result<(), String> {
         self.remove_folder(folder).await?;
         self.forget_stamp(folder).await?;
-        let end = |record: &mut FolderRecord| record.standing = Standing::Replaced;
-        self.catalog.update(folder, Standing::Redundant, end).await
+        let end = |record: &mut FolderRecord| record.role = FolderRole::Replaced;
+        self.catalog
+            .update(folder, FolderRole::Redundant, end)
+            .await
     }
 }

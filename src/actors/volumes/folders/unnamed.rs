@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::super::backup::WRITER;
 use super::super::volume_support::NodeVolumes;
-use super::catalog::{FolderRecord, Standing};
+use super::catalog::{FolderRecord, FolderRole};
 use super::named::lost_policy;
 use super::state::{State, key_of, volume_key};
 
@@ -33,7 +33,7 @@ fn may_have_lost_writes(
     let in_name = folder_name_of(volume).and_then(parse_folder_name);
     let is_copied =
         moved_in(volume).is_none() && in_name.is_some_and(|(_, _, named)| named == generation);
-    let is_uploaded = matches!(record.standing, Standing::HandedOver { .. });
+    let is_uploaded = matches!(record.role, FolderRole::HandedOver { .. });
     generation > record.generation && !is_copied && !is_uploaded
 }
 
@@ -43,10 +43,10 @@ impl NodeVolumes {
         let Some(record) = self.catalog.get(folder) else {
             return Ok(());
         };
-        if record.standing == Standing::Prepared {
+        if record.role == FolderRole::Prepared {
             return self.check_prepared(state, folder, &record).await;
         }
-        if record.standing == Standing::Redundant {
+        if record.role == FolderRole::Redundant {
             return self.remove_redundant(folder).await;
         }
         let namesake = state.claim(&record.claim).await;
@@ -63,12 +63,12 @@ impl NodeVolumes {
             };
         }
         let choice = namesake.and_then(|claim| annotation(&claim.metadata, USE_FOLDER));
-        if choice == Some(folder) && record.standing != Standing::Released {
-            let choose = |record: &mut FolderRecord| record.standing = Standing::Current;
-            self.catalog.update(folder, record.standing, choose).await?;
+        if choice == Some(folder) && record.role != FolderRole::Released {
+            let choose = |record: &mut FolderRecord| record.role = FolderRole::Current;
+            self.catalog.update(folder, record.role, choose).await?;
             // It may have become redundant meanwhile.
             return match self.catalog.get(folder) {
-                Some(chosen) if chosen.standing == Standing::Current => {
+                Some(chosen) if chosen.role == FolderRole::Current => {
                     self.announce(state, folder, &chosen).await
                 }
                 _ => Ok(()),
@@ -133,9 +133,9 @@ impl NodeVolumes {
         let key = volume_key(&local_path::volume_name(meta));
         let volume = state.read::<PersistentVolume>(&key).await;
         let generation = claim_generation(claim, volume.as_deref());
-        let (own_generation, is_copy_of_move) = match record.standing {
-            Standing::HandedOver { move_id } => (move_id, true),
-            Standing::Arrived { .. } => (record.generation, true),
+        let (own_generation, is_copy_of_move) = match record.role {
+            FolderRole::HandedOver { move_id } => (move_id, true),
+            FolderRole::Arrived { .. } => (record.generation, true),
             _ => (record.generation, false),
         };
         if is_copy_of_move && generation < own_generation {
@@ -148,9 +148,7 @@ impl NodeVolumes {
             && volume.is_some()
             && own_generation > 0
             && generation == own_generation;
-        if record.standing == Standing::Current
-            && generation <= own_generation
-            && !is_unused_download
+        if record.role == FolderRole::Current && generation <= own_generation && !is_unused_download
         {
             // An empty first folder is left when two nodes have tried to create the same volume.
             if own_generation > 0 || !self.catalog.is_empty(folder).await? {
@@ -175,23 +173,19 @@ impl NodeVolumes {
         if was_sent || is_unfinished || is_copy_of_move && moved_in >= Some(own_generation) {
             if let Some(move_id) = moved_in.filter(|_| was_sent && !is_unfinished) {
                 let hand_over =
-                    |record: &mut FolderRecord| record.standing = Standing::HandedOver { move_id };
-                self.catalog
-                    .update(folder, record.standing, hand_over)
-                    .await?;
+                    |record: &mut FolderRecord| record.role = FolderRole::HandedOver { move_id };
+                self.catalog.update(folder, record.role, hand_over).await?;
             }
             self.remove_folder(folder).await?;
             tracing::info!(folder, "removed the copy of a volume that is elsewhere");
-        } else if is_copy_of_move || record.standing == Standing::Current {
+        } else if is_copy_of_move || record.role == FolderRole::Current {
             // The claim's data does not stem from this copy, or that is not certain.
             let is_listed = may_have_lost_writes(record, claim, &volume)
                 && !self.catalog.is_empty(folder).await?;
             let replace = |record: &mut FolderRecord| {
-                (record.standing, record.is_listed) = (Standing::Replaced, is_listed);
+                (record.role, record.is_listed) = (FolderRole::Replaced, is_listed);
             };
-            self.catalog
-                .update(folder, record.standing, replace)
-                .await?;
+            self.catalog.update(folder, record.role, replace).await?;
             // The next comparison announces it.
             self.changed.notify_one();
             let message = format!(
