@@ -18,7 +18,7 @@ use crate::json::{
     claims, containers, is_terminating, is_workload, items, key, kind, name, runs_any, service,
     shown, text,
 };
-use crate::namespace::{CLAIM, Namespace, Standing};
+use crate::namespace::{CLAIM, Namespace, Ownership};
 use crate::origin::{self, Origin};
 use crate::orphans::{Others, live_services};
 use crate::removal::Grace;
@@ -85,7 +85,7 @@ pub async fn execute(
     let (spared, doomed): (Vec<_>, Vec<_>) =
         inventory.into_iter().partition(|it| is_listed(&spared, it));
     let forgets = ends && !keeps_home(namespace, &State::read(contents)?) && spared.is_empty();
-    let takes_namespace = forgets && namespace.standing().await? == Standing::Own;
+    let takes_namespace = forgets && namespace.ownership().await? == Ownership::Own;
     if options.dry_run {
         for object in doomed
             .iter()
@@ -135,8 +135,8 @@ async fn explain_nothing(scope: &Scope<'_>) -> anyhow::Result<()> {
         scope.source.is_some()
             || state::find(&scope.contents).is_some()
             || matches!(
-                namespace.standing().await?,
-                Standing::Own | Standing::Terminating
+                namespace.ownership().await?,
+                Ownership::Own | Ownership::Terminating
             ),
         "{nothing}: check the name after -p"
     );

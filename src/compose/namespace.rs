@@ -38,7 +38,7 @@ const KINDS: [(&str, &str, &str); 10] = [
 ];
 
 #[derive(Clone, Copy, PartialEq)]
-pub enum Standing {
+pub enum Ownership {
     Missing,
     Terminating,
     /// `up` has created it for this project.
@@ -91,12 +91,12 @@ impl Namespace {
         project_of(object) == Some(&self.project)
     }
 
-    pub async fn standing(&self) -> anyhow::Result<Standing> {
+    pub async fn ownership(&self) -> anyhow::Result<Ownership> {
         Ok(match self.client.get(&self.own_path()).await {
-            Ok(object) if is_terminating(&object) => Standing::Terminating,
-            Ok(object) if self.owns(&object) => Standing::Own,
-            Ok(_) | Err(ClientError::Refused { code: 403, .. }) => Standing::Lent,
-            Err(ClientError::Refused { code: 404, .. }) => Standing::Missing,
+            Ok(object) if is_terminating(&object) => Ownership::Terminating,
+            Ok(object) if self.owns(&object) => Ownership::Own,
+            Ok(_) | Err(ClientError::Refused { code: 403, .. }) => Ownership::Lent,
+            Err(ClientError::Refused { code: 404, .. }) => Ownership::Missing,
             Err(error) => {
                 return Err(error).context(format!("reading the namespace {}", self.name));
             }
@@ -104,7 +104,7 @@ impl Namespace {
     }
 
     pub async fn create_if_missing(&self, project: &Project) -> anyhow::Result<()> {
-        if self.standing().await? == Standing::Missing {
+        if self.ownership().await? == Ownership::Missing {
             let created = self
                 .client
                 .post("/api/v1/namespaces", &project.objects[0])

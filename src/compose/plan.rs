@@ -16,7 +16,7 @@ use crate::json::{
     containers, has_node_path, is_workload, key, kind, name, runs_any, service, text,
 };
 use crate::level::{self, Answer};
-use crate::namespace::{CLAIM, Namespace, Standing};
+use crate::namespace::{CLAIM, Namespace, Ownership};
 use crate::origin::{self, Origin};
 use crate::orphans::{Others, live_services};
 use crate::program::Compose;
@@ -299,9 +299,9 @@ impl Plan {
 
     /// Finds what the cluster would refuse, without a write.
     async fn check(&self, namespace: &Namespace) -> anyhow::Result<()> {
-        let standing = namespace.standing().await?;
+        let ownership = namespace.ownership().await?;
         ensure!(
-            standing != Standing::Terminating,
+            ownership != Ownership::Terminating,
             "the namespace {} is being deleted: try again when it is gone",
             namespace.name
         );
@@ -317,7 +317,7 @@ impl Plan {
             );
         }
         let is_included =
-            |object: &Value| kind(object) != "Namespace" || standing == Standing::Missing;
+            |object: &Value| kind(object) != "Namespace" || ownership == Ownership::Missing;
         kagero_apply::check(
             &namespace.client,
             &stages::set(namespace, &self.project, is_included)?,
