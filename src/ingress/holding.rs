@@ -54,7 +54,7 @@ pub struct Pods {
 
 /// What requests have found since the pods last changed. Each time is the one until which they are held.
 #[derive(Clone, Copy, Debug)]
-enum Standing {
+enum BackendPhase {
     Untried(Instant),
     Answers,
     Absent(Instant),
@@ -63,8 +63,8 @@ enum Standing {
 /// Where the requests for one backend wait.
 #[derive(Debug)]
 pub struct WaitingRoom {
-    known: Mutex<(Pods, Standing)>,
-    /// Whether the standing is [`Standing::Answers`], so that an answer takes no lock.
+    known: Mutex<(Pods, BackendPhase)>,
+    /// Whether the phase is [`BackendPhase::Answers`], so that an answer takes no lock.
     answers: AtomicBool,
     /// Whether the pods have a `wake_time`, for the same reason.
     may_sleep: AtomicBool,
@@ -83,7 +83,7 @@ impl WaitingRoom {
         };
         Self {
             may_sleep: AtomicBool::new(pods.wake_time.is_some()),
-            known: Mutex::new((pods, Standing::Untried(until))),
+            known: Mutex::new((pods, BackendPhase::Untried(until))),
             answers: AtomicBool::new(false),
             first_answer: Notify::new(),
             turns: Semaphore::new(TURNS),
@@ -93,12 +93,13 @@ impl WaitingRoom {
 
     /// Other pods get time anew. A pod that crashes again and again without an answer does not.
     pub fn update(&self, pods: Pods) {
-        let (known, standing) = &mut *lock(&self.known);
+        let (known, phase) = &mut *lock(&self.known);
         let are_others =
             pods.fingerprint != known.fingerprint || known.prospect == Prospect::Nobody;
-        if are_others || pods.prospect != known.prospect && !matches!(standing, Standing::Absent(_))
+        if are_others
+            || pods.prospect != known.prospect && !matches!(phase, BackendPhase::Absent(_))
         {
-            self.set(standing, Standing::Untried(Instant::now() + HOLD_MAX));
+            self.set(phase, BackendPhase::Untried(Instant::now() + HOLD_MAX));
         }
         self.may_sleep
             .store(pods.wake_time.is_some(), Ordering::Relaxed);
@@ -111,9 +112,9 @@ impl WaitingRoom {
 
     /// Notes that a connection attempt got no answer. A pod that may sleep is then waking, and worth waiting for.
     pub(crate) fn on_silence(&self) {
-        let (pods, standing) = &mut *lock(&self.known);
+        let (pods, phase) = &mut *lock(&self.known);
         if pods.wake_time.is_some() && pods.prospect == Prospect::Ready {
-            self.set(standing, Standing::Absent(Instant::now() + HOLD_MAX));
+            self.set(phase, BackendPhase::Absent(Instant::now() + HOLD_MAX));
         }
     }
 
@@ -125,7 +126,7 @@ impl WaitingRoom {
 
     pub(crate) fn on_answer(&self) {
         if !self.answers.load(Ordering::Relaxed) {
-            self.set(&mut lock(&self.known).1, Standing::Answers);
+            self.set(&mut lock(&self.known).1, BackendPhase::Answers);
             *lock(&self.last_release) = Instant::now();
             self.first_answer.notify_waiters();
         }
@@ -147,21 +148,21 @@ impl WaitingRoom {
 
     /// Notes that a request has found no pod. Returns whether it should wait for one.
     fn on_absence(&self) -> bool {
-        let ((pods, standing), now) = (&mut *lock(&self.known), Instant::now());
-        let until = match *standing {
-            Standing::Answers => now + HOLD_MAX,
-            Standing::Untried(until) if pods.prospect == Prospect::Ready => {
+        let ((pods, phase), now) = (&mut *lock(&self.known), Instant::now());
+        let until = match *phase {
+            BackendPhase::Answers => now + HOLD_MAX,
+            BackendPhase::Untried(until) if pods.prospect == Prospect::Ready => {
                 until.max(now + NEWS_DELAY)
             }
-            Standing::Untried(until) | Standing::Absent(until) => until,
+            BackendPhase::Untried(until) | BackendPhase::Absent(until) => until,
         };
-        self.set(standing, Standing::Absent(until));
+        self.set(phase, BackendPhase::Absent(until));
         pods.prospect != Prospect::Nobody && now < until
     }
 
-    fn set(&self, standing: &mut Standing, next: Standing) {
-        *standing = next;
-        let answers = matches!(next, Standing::Answers);
+    fn set(&self, phase: &mut BackendPhase, next: BackendPhase) {
+        *phase = next;
+        let answers = matches!(next, BackendPhase::Answers);
         self.answers.store(answers, Ordering::Relaxed);
     }
 }
