@@ -106,7 +106,7 @@ pub mod data_plane {
     pub mod moving {
         pub use kagero_env::data_plane::moving::{
             Claim, Failures, Heard, Held, Holdings, KernelNetwork, LIFETIME_SECONDS, LocalNetwork,
-            Said, Standing,
+            Said, Tenure as Standing,
         };
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 
 pub use kagero_pod_network::moving::{
-    Claim, Failures, Heard, Held, Holdings, LIFETIME_SECONDS, Said, Standing,
+    Claim, Failures, Heard, Held, Holdings, LIFETIME_SECONDS, Said, Tenure,
 };
 use kagero_pod_network::moving::{MovingAddresses, Subnet};
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-pub use packets::{Claim, Heard, Said, Standing};
+pub use packets::{Claim, Heard, Said, Tenure};
 pub use subnet::{Subnet, SubnetError};
 
 use self::wire::Wire;

@@ -20,7 +20,7 @@ const OF_TARGET: [u8; 2] = [2, 1];
 
 /// On what terms a node has an address, the weakest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum Tenure {
     /// It only finishes its connections.
     Finishing = 0,
     /// It has just given the address up, and clients may still send to it.
@@ -45,7 +45,7 @@ pub struct Claim {
     /// Identifies the node.
     pub node: u64,
     /// Its terms.
-    pub standing: Standing,
+    pub standing: Tenure,
 }
 
 /// Messages to the other machines.
@@ -96,7 +96,7 @@ pub(super) fn claims(sender: IpAddr, claims: &[Claim]) -> Vec<u8> {
 }
 
 pub(super) fn read_claims(frame: &[u8]) -> impl Iterator<Item = (Claim, IpAddr)> {
-    use Standing::{Acting, Finishing, Former, Named, Resigning};
+    use Tenure::{Acting, Finishing, Former, Named, Resigning};
     let body = frame.strip_prefix(MAGIC).unwrap_or_default();
     let entries = body.get(16..).unwrap_or_default().chunks(CLAIM_BYTES);
     entries.filter_map(|entry| {
@@ -152,7 +152,7 @@ mod tests {
             lease: 1,
             version: 2,
             node: 3,
-            standing: Standing::Resigning,
+            standing: Tenure::Resigning,
         };
         let sender = [10, 0, 0, 1].into();
         let frame = claims(sender, &[claim]);

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use super::lab::Machine;
-use crate::moving::{Claim, Heard, Held, MovingAddresses, Said, Standing, Subnet};
+use crate::moving::{Claim, Heard, Held, MovingAddresses, Said, Subnet, Tenure};
 
 const PREFIXES: [&str; 2] = ["198.51.100.", "2001:db8::"];
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -145,7 +145,7 @@ fn claims_and_a_strangers_answer_are_heard() {
             lease: 1,
             version: 2,
             node: 3,
-            standing: Standing::Named,
+            standing: Tenure::Named,
         };
         let said = Said {
             claims: vec![claim; 100],

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use kagero_env::data_plane::moving::{Claim, Held, Said, Standing};
+use kagero_env::data_plane::moving::{Claim, Held, Said, Tenure};
 
 pub(super) const TICK: Duration = Duration::from_millis(200);
 /// After so many ticks without a claim, the candidates begin to ask.
@@ -69,7 +69,7 @@ pub(super) struct Election {
 
 /// A node that was cut off knows an older version, or is not named in it. So a healed partition moves nothing back.
 fn strength(claim: &Claim) -> impl Ord + use<> {
-    let is_willing = claim.standing > Standing::Resigning;
+    let is_willing = claim.standing > Tenure::Resigning;
     (is_willing, claim.version, claim.standing, claim.node)
 }
 
@@ -122,11 +122,11 @@ impl Election {
 
     fn claim(&self) -> Claim {
         let standing = match self.role {
-            Role::Finishing if self.ticks_in_role < REPEATS => Standing::Former,
-            Role::Waiting | Role::Finishing => Standing::Finishing,
-            Role::Holding { .. } if !self.is_candidate() => Standing::Resigning,
-            Role::Holding { .. } if self.terms.named == Some(self.node) => Standing::Named,
-            Role::Holding { .. } => Standing::Acting,
+            Role::Finishing if self.ticks_in_role < REPEATS => Tenure::Former,
+            Role::Waiting | Role::Finishing => Tenure::Finishing,
+            Role::Holding { .. } if !self.is_candidate() => Tenure::Resigning,
+            Role::Holding { .. } if self.terms.named == Some(self.node) => Tenure::Named,
+            Role::Holding { .. } => Tenure::Acting,
         };
         Claim {
             address: self.terms.address,
@@ -141,13 +141,13 @@ impl Election {
         if claim.lease != self.terms.lease {
             return;
         }
-        if claim.standing <= Standing::Resigning {
+        if claim.standing <= Tenure::Resigning {
             self.relay_ticks_left = RELAY_TICKS;
         }
-        if claim.standing > Standing::Finishing {
+        if claim.standing > Tenure::Finishing {
             self.announcements_due = REPEATS;
         }
-        if claim.standing <= Standing::Former {
+        if claim.standing <= Tenure::Former {
             return;
         }
         let is_stronger = |(rival, _): (Claim, _)| {
@@ -218,7 +218,7 @@ impl Election {
             .rival
             .filter(|_| self.ticks_since_claim < SILENCE_TICKS);
         let outgoing = rival.filter(|(rival, _)| {
-            rival.standing == Standing::Resigning
+            rival.standing == Tenure::Resigning
                 || (rival.version < *version && !candidates.contains(&rival.node))
         });
         self.vacant_ticks = outgoing.map_or(0, |_| self.vacant_ticks + 1);
