@@ -34,10 +34,10 @@ pub(crate) struct Entry {
     /// The part of the set that answers for it, or "".
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) part: String,
-    /// The failing parts that it may have moved to, if it has left its own.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) heirs: Vec<String>,
-    /// Whether it has left and moved nowhere, so that a part which fails later is no heir.
+    /// The failing parts that it may have moved to, if it has left its own. They hold back its pruning.
+    #[serde(default, rename = "heirs", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) held_by: Vec<String>,
+    /// Whether it has left and moved nowhere, so that a part which fails later does not hold it.
     #[serde(
         default,
         rename = "hasLeft",
@@ -100,7 +100,7 @@ impl<'a> Inventory<'a> {
             object,
             uid,
             part,
-            heirs: Vec::new(),
+            held_by: Vec::new(),
             has_left: false,
         };
         self.pages[index].entries.insert(identity, entry);

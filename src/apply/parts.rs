@@ -3,7 +3,7 @@
 //! The parts share one inventory and one field manager, so an object moves between them without a write. Each entry
 //! names the part that answers for it. An object leaves when that part is applied without it, and no other declares it.
 //! But it may have moved to a part that has changed at the same time, and cannot be read. The inventory records such
-//! parts as its *heirs*, and it stays until none of them fails.
+//! parts as *holds* on the object, which is pruned only when none of them fails any more.
 
 mod needs;
 
@@ -24,9 +24,9 @@ use crate::prune::Data;
 use crate::report::{Action, Error, Identity, Problem, Reference, Report};
 use crate::set::{Object, Set, SetId, duplicates};
 
-/// Bounds the size of an entry. In place of more heirs it has [`ANY_HEIR`].
-const HEIRS_MAX: usize = 8;
-const ANY_HEIR: &str = "";
+/// Bounds the size of an entry. In place of more holds it has [`ANY_PART`].
+const HOLDS_MAX: usize = 8;
+const ANY_PART: &str = "";
 
 /// Objects that are applied together, or not at all.
 pub struct Part {
@@ -343,7 +343,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The objects that have left each part and have no heir. Records the heirs of the others.
+    /// The objects that have left each part and that no failing part holds. Records the holds on the others.
     fn leaving(&mut self) -> BTreeMap<String, Vec<Reference>> {
         let set = self.set;
         let failing: Vec<_> = set.parts.iter().filter(|it| self.is_failing(it)).collect();
@@ -352,37 +352,37 @@ impl<'a> Run<'a> {
             let is_declared =
                 self.winner(&object).is_some() || self.spared.contains(&object.identity());
             let Some(Entry {
-                heirs, has_left, ..
+                held_by, has_left, ..
             }) = self.pass.inventory.entry_mut(&object)
             else {
                 continue;
             };
             if is_declared {
-                heirs.clear();
+                held_by.clear();
                 *has_left = false;
                 continue;
             }
-            // What has left a failing part is not known, so each of its objects gets heirs when it changes.
+            // What has left a failing part is not known, so each of its objects gets holds when it changes.
             let own = failing.iter().find(|it| it.name == holder);
             let (may_move, is_gone) = (
                 !*has_left && own.is_none_or(|it| it.has_changed),
                 set.find(&holder).is_none(),
             );
-            let is_heir = |it: &&&Part| {
-                heirs
+            let holds_it = |it: &&&Part| {
+                held_by
                     .iter()
-                    .any(|heir| *heir == it.name || heir == ANY_HEIR)
+                    .any(|name| *name == it.name || name == ANY_PART)
                     || (may_move && it.may_have_got(&object, is_gone))
             };
             let others = failing
                 .iter()
                 .filter(|it| it.name != holder && !object.is_data());
-            let found: Vec<_> = others.filter(is_heir).map(|it| it.name.clone()).collect();
+            let found: Vec<_> = others.filter(holds_it).map(|it| it.name.clone()).collect();
             let why = found
                 .first()
-                .map(|heir| format!("it may have moved to {heir}, which fails"));
-            *heirs = if found.len() > HEIRS_MAX {
-                vec![ANY_HEIR.to_owned()]
+                .map(|part| format!("it may have moved to {part}, which fails"));
+            *held_by = if found.len() > HOLDS_MAX {
+                vec![ANY_PART.to_owned()]
             } else {
                 found
             };

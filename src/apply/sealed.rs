@@ -178,7 +178,7 @@ impl Parts {
     }
 }
 
-/// All but the values. Unknown fields are refused and not named, because a slip in indentation puts values there.
+/// All but the values. Unknown fields are refused and not named, because a mistake in indentation puts values there.
 fn readable_part(document: &Value) -> Result<Value, String> {
     let reference = reference_of(document)?;
     if reference.built_in_kind() != "Secret" && !is_sealed(document) {

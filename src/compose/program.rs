@@ -155,11 +155,11 @@ impl<'a> Compose<'a> {
     /// The long form of these keys of a service, by Compose's own rules and with the project's variables.
     pub fn service(&self, project: &str, mut keys: Value) -> anyhow::Result<Value> {
         keys["image"] = "none".into();
-        let file = json!({"name": project, "services": {"heir": keys}});
+        let file = json!({"name": project, "services": {"successor": keys}});
         let mut command = self.command(&[STANDARD_INPUT.into()]);
         command.arg("--project-directory").arg(self.folder()?);
         let resolved = self.resolve(command, &[], &file.to_string().replace('$', "$$"))?;
-        Ok(unescaped(&resolved["services"]["heir"]))
+        Ok(unescaped(&resolved["services"]["successor"]))
     }
 
     /// Runs a verb with the user's own arguments and output. `platform` is for the services that name none.

@@ -220,8 +220,8 @@ impl Findings<'_> {
             return Ok(());
         };
         if !self.sources.take_over {
-            let (heirs, given_up) = (&self.entries, &self.record.lost);
-            Box::pin(backup.check_owner_is_gone(machine, program, heirs, given_up)).await?;
+            let (successors, given_up) = (&self.entries, &self.record.lost);
+            Box::pin(backup.check_owner_is_gone(machine, program, successors, given_up)).await?;
         }
         print(format_args!(
             "{url}: restore the cluster from its backup of {}\n",

@@ -79,11 +79,11 @@ impl Backup {
         &self,
         machine: &mut Machine,
         program: &str,
-        heirs: &[Entry],
+        successors: &[Entry],
         given_up: &[IpAddr],
     ) -> anyhow::Result<()> {
-        let is_heirs = |address: &IpAddr| {
-            let mut own = heirs.iter();
+        let is_successors = |address: &IpAddr| {
+            let mut own = successors.iter();
             own.any(|it| it.address == *address || ip(&it.server.api) == Some(*address))
         };
         let (mut names, mut doors) = (Vec::new(), Vec::new());
@@ -96,7 +96,7 @@ impl Backup {
                 &TELLING_PORTS
             };
             for address in own.iter().chain(&node.public_addresses) {
-                for &port in ports.iter().filter(|_| !is_heirs(address)) {
+                for &port in ports.iter().filter(|_| !is_successors(address)) {
                     names.push(&node.name);
                     doors.push(SocketAddr::new(*address, port).to_string());
                 }

@@ -149,7 +149,7 @@ impl Reader<'_> {
 }
 
 /// A folder that cannot be read has those that it is recorded with, and those in its `sound` files. If it `has_changed`,
-/// it is also the heir of those that have vanished.
+/// it also holds those that have vanished, because they may have moved into it.
 pub(super) fn configs(
     contents: &BTreeMap<String, Content>,
     before: &Record,

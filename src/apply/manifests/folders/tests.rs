@@ -203,7 +203,7 @@ fn a_helm_chart_becomes_its_objects_and_knows_its_random_values() {
 }
 
 #[test]
-fn a_helm_chart_waits_only_for_the_owner_or_the_heir_of_its_config() {
+fn a_helm_chart_waits_only_for_the_folder_that_owns_or_holds_its_config() {
     let chart =
         "{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: db}, spec: {chart: db}}";
     let config = "{apiVersion: helm.cattle.io/v1, kind: HelmChartConfig, metadata: {name: db}}";
@@ -245,7 +245,7 @@ fn a_helm_chart_waits_only_for_the_owner_or_the_heir_of_its_config() {
 }
 
 #[test]
-fn a_slip_neither_prunes_an_application_nor_applies_its_base() {
+fn a_mistake_neither_prunes_an_application_nor_applies_its_base() {
     let mut files = [
         ("prod/kustomization.yaml", "resources: [../common]"),
         ("common/kustomization.yaml", "resources: []"),
@@ -260,7 +260,7 @@ fn a_slip_neither_prunes_an_application_nor_applies_its_base() {
     }];
     let rendering = read(&files).renderings.pop_first().unwrap();
     context.results.ended.insert(rendering, Ok(Arc::default()));
-    for (slip, cause) in [
+    for (mistake, cause) in [
         (files[0], Some("prints none")),
         (("prod/kustomization.yaml", "resources: [oops"), None),
         (
@@ -272,7 +272,7 @@ fn a_slip_neither_prunes_an_application_nor_applies_its_base() {
             Some("has lost"),
         ),
     ] {
-        files[0] = slip;
+        files[0] = mistake;
         let folders = Folders::read(&checkout("", &files), &context).unwrap();
         assert_eq!(names(&folders), ["prod"]);
         let obstacle = format!("{:?}", folders.obstacles["prod"]);

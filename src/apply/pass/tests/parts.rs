@@ -44,7 +44,7 @@ async fn pruned(cluster: &Cluster, parts: Vec<Part>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn an_object_waits_only_for_its_recorded_heirs() {
+async fn an_object_waits_only_for_its_recorded_holds() {
     let cluster = Cluster::new().await;
     pruned(&cluster, vec![part("a", &[SHOP, SETTINGS, SERVICE, WEB])]).await;
     let parts = vec![part("a", &[SHOP, SERVICE, WEB]), broken("b", &[], true)];
@@ -81,7 +81,7 @@ async fn an_object_waits_for_a_part_that_broke_with_its_own() {
 }
 
 #[tokio::test]
-async fn a_part_that_breaks_while_a_workload_holds_an_object_is_no_heir() {
+async fn a_part_that_breaks_while_a_workload_holds_an_object_does_not_delay_its_pruning() {
     let web = WEB.replace(
         "image: web",
         "image: web, envFrom: [{configMapRef: {name: settings}}]",
@@ -98,7 +98,7 @@ async fn a_part_that_breaks_while_a_workload_holds_an_object_is_no_heir() {
 }
 
 #[tokio::test]
-async fn an_object_waits_for_the_last_of_many_heirs() {
+async fn an_object_waits_for_the_last_of_many_holds() {
     let cluster = Cluster::new().await;
     pruned(&cluster, vec![part("a", &[SHOP, SETTINGS])]).await;
     for first in [0, 19, 20] {
@@ -109,7 +109,7 @@ async fn an_object_waits_for_the_last_of_many_heirs() {
 }
 
 #[tokio::test]
-async fn an_inventory_of_c41cf81e_keeps_its_owners_and_heirs() {
+async fn an_inventory_of_c41cf81e_keeps_its_owners_and_holds() {
     let cluster = Cluster::with(&[SHOP, SETTINGS]).await;
     let objects = r#"{"apiVersion":"v1","heirs":["b"],"kind":"ConfigMap","name":"settings","namespace":"shop","part":"a","uid":null}"#;
     let maps = kagero_resource::ResourceName::new("", "v1", "configmaps");
