@@ -17,7 +17,7 @@ has_library() { [ -d "$(rustc --print target-libdir --target "$target")" ]; }
 rust=$folder/rust-${pinned_rust#*==}
 if ! has_library && { [ -d "$rust/lib/rustlib/$target" ] || ! rustup target add "$target"; }; then
   if [ ! -d "$rust/lib/rustlib/$target" ]; then
-    command -v micromamba >/dev/null || { echo "cross.sh: rustup cannot add $target; mend that, or install micromamba" >&2; exit 1; }
+    command -v micromamba >/dev/null || { echo "cross.sh: rustup cannot add $target; fix that, or install micromamba" >&2; exit 1; }
     if [ -d "$rust" ]; then verb=install; else verb=create; fi
     micromamba "$verb" -y -q -p "$rust" -c conda-forge "$pinned_rust" "rust-std-$target==${pinned_rust#*==}"
   fi

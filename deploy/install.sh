@@ -211,7 +211,7 @@ put 0600 "${whole:-$config}" /etc/kagero/config.yaml
 
 # The check comes last, when the other seeds answer, and also if the node fails to start.
 check_machine() {
-  $program doctor 2>&1 || echo "mend what the lines above name, then check again with: $program doctor"
+  $program doctor 2>&1 || echo "fix what the lines above name, then check again with: $program doctor"
 }
 [ $doctor = no ] || trap 'rm -f "$config"; check_machine' EXIT
 

@@ -123,7 +123,7 @@ impl<'a> Pass<'a> {
                     Err(status) if !is_temporary(&status) => {
                         return Err(Error::refused(Problem::of("", &object, &status)));
                     }
-                    // The pass may delete or mend the webhook that is in the way.
+                    // The pass may delete or fix the webhook that is in the way.
                     _ => forecast.add(&object, Action::Deleted),
                 },
                 Fate::Keep | Fate::Release => forecast.add(&object, Action::Kept),

@@ -141,7 +141,7 @@ pub fn read(
                 Ok(record) => take(record).with_context(|| format!("{shown}:{number}"))?,
                 Err(error) if error.is_eof() && !line.ends_with(b"\n") => break,
                 Err(error) => bail!(
-                    "{shown}:{number} is no result ({error}): mend the line, or delete it and --resume"
+                    "{shown}:{number} is no result ({error}): fix the line, or delete it and --resume"
                 ),
             }
         }

@@ -309,7 +309,7 @@ impl Identity {
                 );
             if !is_expected {
                 tracing::warn!(
-                    "cannot record this node's name and cluster in {}: {error}. Mend that, and restart the node",
+                    "cannot record this node's name and cluster in {}: {error}. Fix that, and restart the node",
                     folder.display()
                 );
             }

@@ -103,7 +103,7 @@ pub(super) enum Invocation {
     /// Run a local program for many cases on the cluster, and compare the scores
     #[command(after_help = kagero_batch::EXAMPLES)]
     Batch(kagero_batch::BatchArgs),
-    /// Check whether this machine can be a node, and print how to mend it; also takes all options of `run`
+    /// Check whether this machine can be a node, and print how to fix it; also takes all options of `run`
     #[cfg(target_os = "linux")]
     #[command(after_help = doctor::EXAMPLES, mut_args = doctor::hide_node_option)]
     Doctor(Box<doctor::DoctorArgs>),

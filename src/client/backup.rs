@@ -202,7 +202,7 @@ async fn save_all(client: &Client, deadline: Deadline, output: OutputFormat) -> 
     let mut outcome = Outcome::default();
     for one in saved.iter().filter(|one| !one.error.is_empty()) {
         let what = format!("the backup of {} has failed", one.what);
-        outcome.undone(what, &one.error, "Mend that, and save again");
+        outcome.undone(what, &one.error, "Fix that, and save again");
     }
     outcome.finish()
 }

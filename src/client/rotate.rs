@@ -262,7 +262,7 @@ impl Rotation<'_> {
             }
             if let Err(reason) = await_former_key(&new_client, &checks, self.deadline).await {
                 bail!(
-                    "the backups and moved volumes in the object store still need the old secret: {reason:#}. Mend that, and run this \
+                    "the backups and moved volumes in the object store still need the old secret: {reason:#}. Fix that, and run this \
                      again. If it cannot wait, keep a copy of the old secret, and remove its line on all machines yourself"
                 );
             }

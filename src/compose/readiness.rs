@@ -184,7 +184,7 @@ impl Snapshot {
         })
     }
 
-    /// Those of its present template. Others may have the fault that this command mends.
+    /// Those of its present template. Others may have the fault that this command fixes.
     pub fn new_pods<'a>(&'a self, workload: &'a Value) -> impl Iterator<Item = &'a Value> {
         self.pods_of(workload)
             .filter(|pod| !is_terminating(pod) && is_new(pod, workload) && !self.is_extra(pod))

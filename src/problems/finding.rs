@@ -167,7 +167,7 @@ impl<'a> Findings<'a> {
         }
     }
 
-    /// There is no evidence about this part of the object, so no message may say that it is mended.
+    /// There is no evidence about this part of the object, so no message may say that it is fixed.
     pub fn cannot_check(&mut self, object: &Object, reason: Reason) {
         if !self.facts.told.is_empty() {
             let id = self.facts.told.get(&id_of(object, reason));

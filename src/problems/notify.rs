@@ -148,7 +148,7 @@ impl Message {
     }
 }
 
-/// Who wants a message. What is mended is as urgent as a warning.
+/// Who wants a message. What is fixed is as urgent as a warning.
 fn claims<'a>(
     news: impl Iterator<Item = &'a Problem>,
     ended: impl Iterator<Item = &'a Told>,

@@ -242,7 +242,7 @@ impl CreateArgs {
         }
         if tenant.record.nested > 0 {
             let nested = order.wait_for_nested().await;
-            outcome.check("--nested", nested, "Mend the cause, and repeat the command");
+            outcome.check("--nested", nested, "Fix the cause, and repeat the command");
         }
         if self.options.manifests.is_some() {
             outcome.extend(add_ons::await_outcome(&tenant, &server, order.deadline()).await?);

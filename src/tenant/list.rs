@@ -161,7 +161,7 @@ impl ListArgs {
                 Ok(deleted) if deleted.is_empty() => render(rows),
                 Ok(deleted) => format!("{}\n\n{}", render(rows), render_deleted(deleted)),
                 Err(error) => {
-                    let (what, remedy) = ("deleted tenants are not listed", "Mend the cause");
+                    let (what, remedy) = ("deleted tenants are not listed", "Fix the cause");
                     outcome.undone(what, error, remedy);
                     render(rows)
                 }

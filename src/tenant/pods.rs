@@ -10,7 +10,7 @@ use crate::template::{MEMBER_LABEL, REVISION_LABEL, member_name};
 use crate::{is_deleted, is_ready, items, text};
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Waiting does not mend these.
+/// Waiting does not fix these.
 const FAILURES: [&str; 3] = ["CrashLoopBackOff", "InvalidImageName", "RunContainerError"];
 /// These may pass while a pushed image spreads. For other images, they mostly mean a wrong name.
 const PULL_FAILURES: [&str; 2] = ["ImagePullBackOff", "ErrImagePull"];

@@ -58,7 +58,7 @@ impl RestoreArgs {
             anyhow::Ok((tenant, server))
         };
         let (tenant, server) = Box::pin(answer).await.with_context(|| {
-            format!("{name} is not back yet; it never starts empty. Mend the cause, and run `kagero tenant set {name}`")
+            format!("{name} is not back yet; it never starts empty. Fix the cause, and run `kagero tenant set {name}`")
         })?;
         print(format!(
             "restored {name} {source}. It answers at https://{server}\n"
@@ -305,7 +305,7 @@ impl Return {
         ] {
             for object in objects {
                 own.ensure(kind, object).await.with_context(|| {
-                    format!("the return of {name} is unfinished: mend this, and repeat the command")
+                    format!("the return of {name} is unfinished: fix this, and repeat the command")
                 })?;
             }
         }

@@ -149,7 +149,7 @@ async fn carry_out(
             deadline,
         ))
         .await;
-        let remedy = "Mend the store, or correct --backups or --environment";
+        let remedy = "Fix the store, or correct --backups or --environment";
         if outcome
             .check("the state has no backup", saved, remedy)
             .is_some()

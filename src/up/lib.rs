@@ -35,7 +35,7 @@ pub use choice::{Managed, cluster_of};
 pub use command::{UP_EXAMPLES, UpArgs};
 pub use remove::{REMOVE_EXAMPLES, RemoveArgs};
 
-/// One error for all machines that have failed, so that the user can mend them together.
+/// One error for all machines that have failed, so that the user can fix them together.
 fn all<T>(results: impl IntoIterator<Item = anyhow::Result<T>>) -> anyhow::Result<Vec<T>> {
     let (mut values, mut errors) = (Vec::new(), Vec::new());
     for result in results {

@@ -218,7 +218,7 @@ pub fn steps(
     crate::all(machines.iter().map(step))
 }
 
-/// Refuses a wish for a value that the cluster cannot take any more. One that some machine has already mends the others.
+/// Refuses a wish for a value that the cluster cannot take any more. One that some machine has already fixes the others.
 fn check_fixed(established: &[Settings], wishes: &Wishes) -> anyhow::Result<()> {
     let rows = wishes
         .settings

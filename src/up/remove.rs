@@ -334,7 +334,7 @@ async fn save_the_rest(client: &Client, node: &str, deadline: Deadline) -> anyho
     // A volume that follows its pods has left meanwhile.
     let left = at_stake().await?;
     for (what, cause) in failures.into_iter().filter(|(what, _)| left.contains(what)) {
-        let remedy = "Nothing is erased. Mend that, or leave out --with-volumes. To do without that backup, run \
+        let remedy = "Nothing is erased. Fix that, or leave out --with-volumes. To do without that backup, run \
                       `systemctl stop kagero` there first";
         outcome.undone(format!("{what} has no last backup"), cause, remedy);
     }

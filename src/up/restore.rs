@@ -60,7 +60,7 @@ pub async fn finish(
         }));
     let mut outcome = Outcome::default();
     let snapshot = &report.snapshot;
-    let remedy = format!("Mend that, and run `kagero backup restore --from {snapshot}`");
+    let remedy = format!("Fix that, and run `kagero backup restore --from {snapshot}`");
     for failure in std::mem::take(&mut report.failed) {
         outcome.undone(
             format!("{} is not restored", failure.object),

@@ -32,7 +32,7 @@ pub struct Claims {
     bound: Vec<PersistentVolumeClaim>,
     volumes: Vec<PersistentVolume>,
     overview: Overview,
-    /// The list of problems lags behind a restore, and may still name losses that it has mended.
+    /// The list of problems lags behind a restore, and may still name losses that it has repaired.
     are_restored: bool,
 }
 
@@ -113,7 +113,7 @@ impl Claims {
 
     /// Makes backups now if a volume with data should have one, and has none.
     pub async fn save_the_unsaved(&self, client: &Client, deadline: Deadline) -> Outcome {
-        const REMEDY: &str = "Mend that, and run `kagero backup save`";
+        const REMEDY: &str = "Fix that, and run `kagero backup save`";
         let is_unsaved = |claim: &PersistentVolumeClaim| {
             let volumes = self.overview.volumes.iter();
             let mut saved = volumes.filter(|it| it.backup_time.is_some());
@@ -181,7 +181,7 @@ pub async fn save_moved(
     let names: Vec<_> = wanted.map(|it| key(it).join("/")).collect();
     let mut outcome = Outcome::default();
     for (what, cause) in save_now(client, &names, deadline).await? {
-        let remedy = "Mend that, and run `kagero backup save`";
+        let remedy = "Fix that, and run `kagero backup save`";
         outcome.undone(
             format!("{what} has no backup since the move"),
             cause,

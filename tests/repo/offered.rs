@@ -159,6 +159,6 @@ fn each_skipped_check_is_an_exception_that_the_upgrade_page_names() {
     assert_eq!(skipped, listed.map(str::to_owned).collect());
     assert!(
         skipped.iter().all(|check| check.starts_with("v51897ac5 ")),
-        "a later release gets no exception: mend the break (tests/released/README.md)"
+        "a later release gets no exception: fix the break (tests/released/README.md)"
     );
 }

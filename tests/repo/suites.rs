@@ -188,7 +188,7 @@ fn a_suite_runs_again_when_a_file_that_it_guards_changes() {
 #[test]
 fn a_pass_with_uncommitted_changes_holds_for_no_commit() {
     let checkout = Checkout::passed();
-    checkout.write("code/lib.rs", "mended");
+    checkout.write("code/lib.rs", "fixed");
     assert!(checkout.printed("").contains("format passed, but"));
     checkout.git("checkout code");
     checkout.assert_changed("format", "with uncommitted changes");

@@ -1,4 +1,4 @@
-//! Checks that each weakness in the manual names its tests, and that those exist. So whoever mends a weakness, and
+//! Checks that each weakness in the manual names its tests, and that those exist. So whoever fixes a weakness, and
 //! removes its test, must remove the entry too.
 
 use std::fs;

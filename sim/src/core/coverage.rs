@@ -36,7 +36,7 @@ counters! {
     Fault VeryLate "messages late by election timeouts"
     Fault CutOneWay "one-way cuts"
     Fault CutOff "peers cut off from the rest"
-    Fault CutsRepaired "networks mended"
+    Fault CutsRepaired "networks repaired"
     Fault BlockedByCut "messages stopped by a cut"
     Fault Crashed "peers crashed"
     Fault CrashedLeader "leaders crashed"

@@ -117,7 +117,7 @@ impl Job {
                 "{text}: ask an administrator for `kubectl create priorityclass {PRIORITY_CLASS} --value={PRIORITY} --preemption-policy=Never`"
             ),
             Some((text, _)) => bail!(
-                "namespace {namespace} refuses the runners; mend that, or choose another with --namespace: {text}"
+                "namespace {namespace} refuses the runners; fix that, or choose another with --namespace: {text}"
             ),
         }
     }

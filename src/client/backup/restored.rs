@@ -115,7 +115,7 @@ fn path_of(resource: &str, namespace: Option<&str>) -> String {
 /// The objects that the member could not restore.
 pub(super) fn failures(report: &RestoreReport) -> Outcome {
     let remedy = match &*report.snapshot {
-        "" => "Mend that, and repeat this".to_owned(),
+        "" => "Fix that, and repeat this".to_owned(),
         id => format!("To go on, repeat this with --from {id}"),
     };
     let mut outcome = Outcome::default();

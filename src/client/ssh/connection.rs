@@ -1,7 +1,7 @@
 //! [`Connection`]: the `ssh` that runs in the background for one machine, and forwards a socket file to its API.
 //!
 //! The file is in a folder that only this user can enter. Whether it accepts connections is all the state there is, so
-//! nothing is left to mend after a crash or a reboot.
+//! nothing is left to fix after a crash or a reboot.
 
 use std::ffi::OsString;
 use std::fs::{self, File, Permissions, TryLockError};

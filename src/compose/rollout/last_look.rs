@@ -21,7 +21,7 @@ pub fn last_look<'a>(before: &Snapshot, now: &'a Snapshot) -> anyhow::Result<Vec
         let name = service(workload);
         if let Some(words) = now.new_pods(workload).find_map(crash) {
             bail!(
-                "{name}: {words}\nSee `kagero compose logs {name}`, mend the cause, and run `up` again"
+                "{name}: {words}\nSee `kagero compose logs {name}`, fix the cause, and run `up` again"
             );
         }
         if now.new_pods(workload).any(is_ready) {

@@ -17,8 +17,8 @@ use crate::plan::{Plan, WAIT_SECONDS};
 use crate::rollout::StillFailing;
 use crate::{logs, power, rollout};
 
-pub const WITHOUT_BACKUP: &str = "the backup has failed, so no service is updated. Mend that, or go on without one with --no-backup";
-const AGAIN: &str = "Mend the cause, and run `up` again";
+pub const WITHOUT_BACKUP: &str = "the backup has failed, so no service is updated. Fix that, or go on without one with --no-backup";
+const AGAIN: &str = "Fix the cause, and run `up` again";
 
 pub struct Update<'a> {
     history: History<'a>,

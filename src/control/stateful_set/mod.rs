@@ -357,12 +357,12 @@ impl<'a> StatefulPods<'a> {
                 outdated.push((key, pod, is_available));
             }
         }
-        // To replace an unavailable pod costs nothing, and may be what mends it. So it need not wait for others like it.
-        let mendable_count = outdated
+        // To replace an unavailable pod costs nothing, and may be what fixes it. So it need not wait for others like it.
+        let fixable_count = outdated
             .iter()
             .filter(|(.., is_available)| !is_available)
             .count();
-        let (mut pending_count, max) = (unavailable_count - mendable_count, self.max_unavailable());
+        let (mut pending_count, max) = (unavailable_count - fixable_count, self.max_unavailable());
         for (key, pod, is_available) in outdated {
             let count = if is_available {
                 unavailable_count

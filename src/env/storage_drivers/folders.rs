@@ -31,7 +31,7 @@ pub(super) fn prepare(call: &Call) -> Result<(), Fault> {
         .mode(FOLDER_MODE)
         .create(folder)
     {
-        // A mount whose server is gone is no folder to the kernel. The driver mends it.
+        // A mount whose server is gone is no folder to the kernel. The driver repairs it.
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(fault(
             FaultKind::Refused,
             format!("cannot make {}: {error}", folder.display()),

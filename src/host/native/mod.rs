@@ -189,7 +189,7 @@ impl NativeRuntime {
 /// The machine's logins for registries. A power cut may have torn their file, and only some pulls need it.
 fn machine_logins(file: &Path) -> Credentials {
     Credentials::from_docker_config(file).unwrap_or_else(|error| {
-        warn!(%error, "images are pulled without the logins of {}; mend that file, and restart the node", file.display());
+        warn!(%error, "images are pulled without the logins of {}; fix that file, and restart the node", file.display());
         Credentials::default()
     })
 }

@@ -101,7 +101,7 @@ impl Outside {
 }
 
 #[actix::test]
-async fn a_broken_site_gives_one_message_and_its_mending_another_although_the_leader_dies() {
+async fn a_broken_site_gives_one_message_and_its_repair_another_although_the_leader_dies() {
     tokio::time::pause();
     let outside = Rc::new(Outside::default());
     let mut hosts = Vec::new();

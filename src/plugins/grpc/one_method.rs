@@ -1,7 +1,7 @@
 //! Lets a server with one method ignore its clients' headers.
 //!
 //! Most device plug-ins send the path of the node's socket as `:authority`. h2 refuses such a call, and has no setting
-//! for that. Mending one header would need a second decoder of HPACK; replacing all of them needs none.
+//! for that. Fixing one header would need a second decoder of HPACK; replacing all of them needs none.
 
 use std::io;
 

@@ -238,7 +238,7 @@ impl Check<'_> {
         let interval = match (interval, &data.failure) {
             (Err(why), _) => return Some(failing.cause(why).remedy("correct the annotation")),
             (_, Some(failure)) => {
-                let remedy = "mend that cause, and then try it with `kagero backup save`";
+                let remedy = "fix that cause, and then try it with `kagero backup save`";
                 let failing = failing.cause(&failure.message).remedy(remedy);
                 return Some(failing.since(Some(failure.since)).because(cause));
             }

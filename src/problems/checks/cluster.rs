@@ -127,7 +127,7 @@ fn manifests(facts: &Facts) -> Option<Finding> {
         "The repository's newest commit is not applied",
     )
     .cause(facts.manifests_failure.as_ref()?)
-    .remedy("mend the repository or the way to it; the leader fetches it again by itself");
+    .remedy("fix the repository or the way to it; the leader fetches it again by itself");
     Some(finding)
 }
 
@@ -137,7 +137,7 @@ fn folders(facts: &Facts) -> impl Iterator<Item = Finding> {
         let summary = format!("The repository's folder {path} is not applied");
         Finding::new(Object::new(CLUSTER_KIND, "", path), Reason::ManifestsFailing, summary)
             .cause(cause)
-            .remedy("mend the folder, or give the cluster what it lacks; `kagero diff FOLDER` tries the repository before a push")
+            .remedy("fix the folder, or give the cluster what it lacks; `kagero diff FOLDER` tries the repository before a push")
             .patience(minutes(1))
     })
 }
@@ -174,10 +174,7 @@ fn api_service(service: &APIService) -> Option<Finding> {
     let mut conditions = service.status.as_ref()?.conditions.iter().flatten();
     let down = conditions.find(|it| it.type_ == "Available" && it.status == "False")?;
     let object = object_of(service);
-    let remedy = format!(
-        "mend its pods, or remove it: {}",
-        kubectl("delete", &object)
-    );
+    let remedy = format!("fix its pods, or remove it: {}", kubectl("delete", &object));
     let summary = format!("The API {} does not answer", object.name);
     let finding = Finding::new(object, Reason::ApiServiceDown, summary)
         .cause(format!(

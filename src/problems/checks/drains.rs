@@ -76,7 +76,7 @@ impl Check<'_> {
             .about(Reason::VolumeNotSaved, &what)
             .cause(cause)
             .remedy(format!(
-                "{first_step}, and mend any failure. To give up the drain: `kubectl uncordon {name}`. {way_on}"
+                "{first_step}, and fix any failure. To give up the drain: `kubectl uncordon {name}`. {way_on}"
             ));
         // Without a pod, `kubectl drain` has ended already.
         Some(finding.patience(if is_under_way {

@@ -78,7 +78,7 @@ impl Check<'_> {
                 .or_else(|| self.paused_by())
                 .or_else(|| self.failing_store());
             let cause = format!("node {name} cannot save it: {}", failure.message);
-            (cause, "mend that cause")
+            (cause, "fix that cause")
         };
         let finding = self
             .about(Reason::VolumeCannotFollow, "cannot follow its pods")

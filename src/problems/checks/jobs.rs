@@ -189,7 +189,7 @@ fn last_run(
         Reason::CronJobFailed,
         format!("{object} has failed"),
     )
-    .remedy("read its pod's log, and mend the cause. Its next success ends this problem");
+    .remedy("read its pod's log, and fix the cause. Its next success ends this problem");
     let succeeded = time_of(status.last_successful_time.as_ref());
     let failures = jobs
         .iter()

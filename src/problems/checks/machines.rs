@@ -337,7 +337,7 @@ fn alarms(facts: &Facts, node: &Node) -> Vec<Finding> {
     let dns = recent("DnsCommandFailed", minutes(15)).map(|event| {
         about(node, Reason::DnsCommandFailing, "cannot update DNS")
             .cause(event.message)
-            .remedy("mend the program of --dns-command; `journalctl -u kagero` has its output")
+            .remedy("fix the program of --dns-command; `journalctl -u kagero` has its output")
     });
     let fork = recent("NewerSnapshotFound", minutes(60)).map(|event| {
         about(

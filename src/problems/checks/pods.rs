@@ -25,7 +25,7 @@ const SAMPLES_MAX: usize = 3;
 const CRASH_MEMORY: SignedDuration = minutes(5);
 /// systemd forces a shutdown after so long.
 const SHUTDOWN_TIME_MAX: SignedDuration = minutes(30);
-/// For what does not mend itself. A wrong order of two `kubectl apply` is over sooner.
+/// For what does not fix itself. A wrong order of two `kubectl apply` is over sooner.
 const SHORT_PATIENCE: SignedDuration = SignedDuration::from_secs(20);
 /// For a pod that may be pulling a large image, or starting slowly.
 pub(super) const START_PATIENCE: SignedDuration = minutes(5);

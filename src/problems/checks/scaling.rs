@@ -108,7 +108,7 @@ fn of_budget(budget: &PodDisruptionBudget) -> Option<Finding> {
         "it asks for {} healthy pods, and has {}, so planned restarts wait",
         status.desired_healthy, status.current_healthy
     ))
-    .remedy("mend or add pods, or lower the budget");
+    .remedy("fix or add pods, or lower the budget");
     Some(finding)
 }
 

@@ -124,7 +124,7 @@ pub(super) fn check(findings: &mut Findings<'_>) -> Vec<Site> {
         {
             findings.add(Some(&ingress.metadata), finding);
         }
-        // The node that saw the failures may be gone. Only a good answer shows that the site is mended.
+        // The node that saw the failures may be gone. Only a good answer shows that the site is fixed.
         if !has_answered {
             findings.cannot_check(&object_of(&**ingress), Reason::SiteFailing);
         }

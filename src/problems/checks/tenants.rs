@@ -15,7 +15,7 @@ use crate::words::count;
 
 const TENANT_LABEL: &str = "kagero.dev/tenant";
 const MEMBER_LABEL: &str = "kagero.dev/tenant-member";
-/// Most damage is mended within seconds.
+/// Most damage is repaired within seconds.
 const DAMAGE_PATIENCE: SignedDuration = SignedDuration::from_secs(30);
 
 /// The members of one tenant.
@@ -67,7 +67,7 @@ fn check_status(
         let summary = format!("Tenant {name} is damaged");
         let finding = Finding::new(namespace.clone(), Reason::TenantFailing, summary)
             .cause(&damage.message)
-            .remedy("remove that cause; the host then mends the tenant by itself")
+            .remedy("remove that cause; the host then repairs the tenant by itself")
             .since(Some(damage.last_transition_time.0));
         findings.add(Some(&metadata), finding.patience(DAMAGE_PATIENCE));
     }
@@ -79,7 +79,7 @@ fn check_status(
         )
         .cause(status.message)
         .remedy(format!(
-            "correct the spec, or mend the cause and run `kagero tenant set {name}`"
+            "correct the spec, or fix the cause and run `kagero tenant set {name}`"
         ));
         findings.add(Some(&metadata), finding.since(since).patience(minutes(2)));
     }
@@ -163,7 +163,7 @@ fn check_members(findings: &mut Findings<'_>) {
             size - down.len(),
             count(size, "member")
         ))
-        .remedy("mend its members' pods; `kagero tenant list` shows them")
+        .remedy("fix its members' pods; `kagero tenant list` shows them")
         .critical_if(is_down)
         .since(member.since)
         .patience(member.patience.min(minutes(2)))

@@ -27,7 +27,7 @@ pub(super) struct Rate {
     charges: Vec<Charge>,
 }
 
-/// A namespace has caused a message. A mended problem counts as a warning.
+/// A namespace has caused a message. A fixed problem counts as a warning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Charge {
     time: Timestamp,

@@ -117,7 +117,7 @@ fn problems_share_a_message_and_a_warning_is_told_again_when_it_is_critical() {
         SILENCE,
         "true".into(),
     );
-    assert_eq!(phone.counts(5), [], "what is silenced is not mended");
+    assert_eq!(phone.counts(5), [], "what is silenced is not fixed");
     phone.lab.facts.state_bytes = None;
     let [message] = phone.wait(5).try_into().unwrap();
     assert_has(
@@ -164,7 +164,7 @@ fn an_eviction_that_heals_is_not_told_while_its_pods_start() {
 }
 
 #[test]
-fn a_dead_machine_is_told_and_mends_nothing() {
+fn a_dead_machine_is_told_and_fixes_nothing() {
     let mut phone = Phone::new();
     let disk = Some(Supply {
         available: 0,

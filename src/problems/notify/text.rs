@@ -75,7 +75,7 @@ fn lines_of<T>(groups: &[Alike<'_, T>], summary_of: fn(&T) -> &str) -> Vec<(Stri
     groups.iter().flat_map(parts).map(line).collect()
 }
 
-fn mended(message: &Message) -> Vec<(String, usize)> {
+fn fixed(message: &Message) -> Vec<(String, usize)> {
     let groups = gather(&message.ended, |it: &Told| {
         groups::key(&it.object, &it.reason, it.severity)
     });
@@ -139,8 +139,8 @@ pub(super) fn title(message: &Message) -> String {
         let subject = first.summary.clone();
         let subject = subject.unwrap_or_else(|| headline(first.first()));
         (subject, all - first.members.len())
-    } else if let Some((line, number)) = mended(message).first() {
-        (format!("mended: {line}"), message.ended.len() - number)
+    } else if let Some((line, number)) = fixed(message).first() {
+        (format!("fixed: {line}"), message.ended.len() - number)
     } else {
         ("a trial message".to_owned(), 0)
     };
@@ -225,8 +225,8 @@ pub(super) fn text(
     text.extend(written);
 
     let mut unnamed_ends = message.ended.len();
-    for (summary, number) in mended(message) {
-        let line = short(&format!("Mended: {summary}"));
+    for (summary, number) in fixed(message) {
+        let line = short(&format!("Fixed: {summary}"));
         if line.len() > room || !unnamed.is_empty() {
             break;
         }
@@ -241,7 +241,7 @@ pub(super) fn text(
         text.extend((places.len() > 1).then(|| format!(", in {} namespaces", places.len())));
         text.push('\n');
     }
-    text.extend((unnamed_ends > 0).then(|| format!("Mended: {unnamed_ends} more\n")));
+    text.extend((unnamed_ends > 0).then(|| format!("Fixed: {unnamed_ends} more\n")));
     if !text.ends_with("\n\n") {
         text.push('\n');
     }

@@ -42,7 +42,7 @@ pub(crate) fn shop() -> Lab {
 fn each_cause_of_a_dead_site_is_named_at_once() {
     let mut lab = shop();
     let port = |target: Value| json!({"ports": [{"port": 80, "targetPort": target}]});
-    for (key, broken, mended, gist) in [
+    for (key, broken, fixed, gist) in [
         (
             SERVICE,
             json!({"selector": {"app": "wbe"}}),
@@ -84,7 +84,7 @@ fn each_cause_of_a_dead_site_is_named_at_once() {
             lab.after(0).sites[0].problems,
             ["Ingress/default/front/serving"]
         );
-        lab.patch(key, json!({ "spec": mended }));
+        lab.patch(key, json!({ "spec": fixed }));
         lab.run_pods_on("n1");
         lab.expect_well();
     }
@@ -200,7 +200,7 @@ fn what_the_proxy_and_its_visitors_see() {
     lab.facts.nodes.clear();
     assert!(
         lab.judge().open.contains(&problem.id),
-        "the witnesses are gone, and nothing shows that it is mended"
+        "the witnesses are gone, and nothing shows that it is fixed"
     );
     visit(&mut lab, "n1", 4, None);
     visit(&mut lab, "n2", 0, Some(100));

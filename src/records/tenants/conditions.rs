@@ -21,7 +21,7 @@ impl TenantStatus {
         is_well && self.ready_members == self.members && self.damage().is_none()
     }
 
-    /// Says what the leader has not mended, and why.
+    /// Says what the leader has not repaired, and why.
     pub fn damage(&self) -> Option<&Condition> {
         self.condition(INTACT).filter(|it| it.status == "False")
     }

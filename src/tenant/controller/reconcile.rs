@@ -71,7 +71,7 @@ pub(super) struct Seen {
     /// It may be as old as the last pass: see [`Reconciler::renew_host`].
     pub host: Rc<Host>,
     pub status: TenantStatus,
-    /// What is not as it should be, and why it is not mended.
+    /// What is not as it should be, and why it is not repaired.
     pub damage: Vec<String>,
     /// The Tenant, with the status that it has.
     pub object: Value,

@@ -1,4 +1,4 @@
-//! A site outlives a storm. Then it gets a database with backups, and an operator breaks and mends one thing after
+//! A site outlives a storm. Then it gets a database with backups, and an operator breaks and fixes one thing after
 //! another. After each step, the checker `problems` compares the list of problems with the machines and the object store.
 
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
 }
 
-/// A step breaks one of these, or mends it.
+/// A step breaks one of these, or fixes it.
 #[derive(Clone, Copy, Debug)]
 enum Switch {
     WrongSelector,

@@ -130,13 +130,13 @@ async fn an_object_is_checked_against_the_definition_that_comes_with_it() {
 #[tokio::test]
 async fn a_webhook_that_is_down_holds_back_only_its_objects_and_pruning() {
     let cluster = Cluster::with(&[WEBHOOK, SHOP, SETTINGS, WEB, GADGETS, GADGET]).await;
-    let mended = WEB.replace("replicas: 1", "replicas: 2");
+    let fixed = WEB.replace("replicas: 1", "replicas: 2");
     cluster
         .assert_refuses(
             &[
                 WEBHOOK,
                 SHOP,
-                &mended,
+                &fixed,
                 GADGETS,
                 &GADGET.replace("size: 1", "size: big"),
             ],
@@ -145,7 +145,7 @@ async fn a_webhook_that_is_down_holds_back_only_its_objects_and_pruning() {
         .await;
     let error = apply(
         &cluster,
-        &set(&[WEBHOOK, SHOP, &mended, GADGETS, GADGET]).unwrap(),
+        &set(&[WEBHOOK, SHOP, &fixed, GADGETS, GADGET]).unwrap(),
     )
     .await
     .unwrap_err();

@@ -173,7 +173,7 @@ fn a_flood_is_one_summary_and_hides_nothing_whoever_leads() {
     let second = text(pager.add(problem("shop", 0, Critical)));
     assert!(second.starts_with("CRITICAL: shop-0 is down\nCause: a cause\n"));
     pager.problems.drain(..1_050);
-    assert_has(&text(pager.next()), "Mended: 1050 sites are down in play\n");
+    assert_has(&text(pager.next()), "Fixed: 1050 sites are down in play\n");
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn each_format_has_its_bound_for_any_text_and_counts_the_rest() {
         for (text, bytes_max) in texts {
             let text = text.as_str().unwrap();
             assert!(text.len() <= bytes_max, "{text}");
-            for part in ["CRITICAL: ", "Mended: ", "more problems", "The cluster has"] {
+            for part in ["CRITICAL: ", "Fixed: ", "more problems", "The cluster has"] {
                 assert_has(text, part);
             }
         }

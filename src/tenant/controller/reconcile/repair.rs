@@ -45,7 +45,7 @@ impl Reconciler<'_> {
         self.memory.recall_record(record.as_ref())
     }
 
-    /// Leaves what it cannot mend in `seen.damage`.
+    /// Leaves what it cannot repair in `seen.damage`.
     pub(super) async fn repair(&mut self, seen: &mut Seen) -> anyhow::Result<()> {
         let Some(stored) = seen.stored.clone() else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Mends a tenant in a store whose only controller gives each Deployment a ready pod. No pod has an address to ask.
+//! Repairs a tenant in a store whose only controller gives each Deployment a ready pod. No pod has an address to ask.
 
 use std::cell::RefCell;
 

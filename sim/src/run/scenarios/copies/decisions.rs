@@ -19,7 +19,7 @@ use crate::world::edges::EdgeBug;
 const WAITING: [Reason; 2] = [Reason::ClaimWithoutData, Reason::ClaimPending];
 /// How long a claim may be without a writer before it is listed. A failover and the patience of the list take less.
 const SILENCE_MS_MAX: u64 = 300_000;
-/// The operator leaves the cluster this long to mend by itself what it has listed.
+/// The operator leaves the cluster this long to repair by itself what it has listed.
 const HESITATION: Duration = Duration::from_secs(20);
 /// A power cut too may lose the writes of this long, which the kernel has not stored yet.
 const WRITEBACK_MS: u64 = 30_000;

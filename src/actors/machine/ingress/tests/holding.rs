@@ -12,7 +12,7 @@ async fn a_request_waits_only_while_a_pod_is_wanted() {
     let gap = json!({"metadata": {"labels": {AWAITS_POD: "true"}}, "endpoints": []});
     let unready =
         json!({"endpoints": [{"addresses": ["127.0.0.1"], "conditions": {"ready": false}}]});
-    for (outage, is_mended) in [(&gap, true), (&unready, true), (&gap, false)] {
+    for (outage, is_fixed) in [(&gap, true), (&unready, true), (&gap, false)] {
         node.add_ingress(start_backend("old").await);
         node.wait_for_response("old").await;
         node.merge(SLICE_KEY, outage);
@@ -23,7 +23,7 @@ async fn a_request_waits_only_while_a_pod_is_wanted() {
                 Err(_) => break request,
             }
         };
-        if is_mended {
+        if is_fixed {
             node.add_ingress(start_backend("new").await);
         } else {
             node.merge(
@@ -34,7 +34,7 @@ async fn a_request_waits_only_while_a_pod_is_wanted() {
         let response = tokio::time::timeout(Duration::from_secs(20), held).await;
         let response = response.unwrap().unwrap();
         // On a busy machine, the request may still have been on its way to the old pod.
-        let expected = if is_mended { "200 OK" } else { "503" };
+        let expected = if is_fixed { "200 OK" } else { "503" };
         assert!(
             response.contains(expected) || response.contains("old"),
             "{response}"

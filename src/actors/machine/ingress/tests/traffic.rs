@@ -61,13 +61,13 @@ async fn a_site_keeps_its_counts_until_it_is_removed() {
         assert_eq!((broken.errors, broken.failures_in_a_row), (2, 2));
         assert_eq!((failure.code, failure.origin), (502, Origin::Unreachable));
 
-        node.add_ingress(start_backend("mended").await);
-        node.wait_for_response("mended").await;
+        node.add_ingress(start_backend("fixed").await);
+        node.wait_for_response("fixed").await;
         let wildcard = || site(&node, "*.example.com").unwrap();
         until(|| wildcard().failures_in_a_row == 0).await;
         assert_eq!(wildcard().last_failure, None);
         assert_eq!(wildcard().success_age_ms, None);
-        assert!(visit(&node, "a.example.com").await.contains("mended"));
+        assert!(visit(&node, "a.example.com").await.contains("fixed"));
         assert_eq!((wildcard().requests, wildcard().errors), (3, 2));
         assert!(wildcard().success_age_ms.is_some() && wildcard().latency_micros > 0);
 
