@@ -127,14 +127,14 @@ put() { # mode, source, destination
   fi
 }
 
-[ -f "$here/kagero" ] || [ -x $program ] || fail "the program is missing: $here/kagero"
+[ -f "$here/kagero" ] || [ -x $program ] || fail "the binary is missing: $here/kagero"
 if [ -f "$here/kagero" ]; then
   # Tried at its destination, because this folder may not allow programs.
   trial=$program.new
   install -D -m 0755 "$here/kagero" $trial
   answer=$($trial --help 2>&1) || {
     rm $trial
-    fail "the program does not run here; use the archive for $(uname -m): $answer"
+    fail "the binary does not run here; use the archive for $(uname -m): $answer"
   }
   rm $trial
   put 0755 "$here/kagero" $program

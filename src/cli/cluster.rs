@@ -193,7 +193,7 @@ impl LocalCluster {
             started: nodes.len().min(SEEDS_MAX),
             nodes,
             settings,
-            program: std::env::current_exe().context("finding this program's own file")?,
+            program: std::env::current_exe().context("finding this binary's own file")?,
             capacity: Capacity::read()?,
             pod_cidr,
             service_cidr,

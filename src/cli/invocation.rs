@@ -120,7 +120,7 @@ pub(super) enum Invocation {
         /// The shell.
         shell: Shell,
     },
-    /// Print the version, and the commit that the program was built from
+    /// Print the version, and the commit that the binary was built from
     Version,
     /// Open the way through ssh, and print the login (the `exec` of a kubeconfig that `up` has written)
     #[command(hide = true)]

@@ -33,7 +33,7 @@ impl kagero_tenant::Program for ThisProgram {
 #[cfg(not(target_os = "linux"))]
 impl kagero_tenant::Program for ThisProgram {
     fn package(&self) -> anyhow::Result<Package> {
-        anyhow::bail!("it is no program for Linux: leave out --local")
+        anyhow::bail!("it is no binary for Linux: leave out --local")
     }
 
     /// Only a node knows whether they fit each other. The host's leader checks that before it changes anything.

@@ -63,7 +63,7 @@ pub struct UninstallArgs {
     #[arg(long)]
     pub yes: bool,
     /// Only stop the service and the pods, with their grace periods, and close their ports. Claims' volumes, the cluster's
-    /// state, images, settings and this program stay
+    /// state, images, settings and this binary stay
     #[arg(long)]
     keep_data: bool,
 }
@@ -128,7 +128,7 @@ impl UninstallArgs {
             let purge_status = Command::new("dpkg").args(["--purge", "kagero"]).status();
             if !purge_status.is_ok_and(|status| status.success()) {
                 outcome.undone(
-                    "the Debian package with the program is left",
+                    "the Debian package with the binary is left",
                     "`dpkg --purge kagero` has failed",
                     "Try `apt purge kagero`",
                 );

@@ -87,7 +87,7 @@ pub async fn store_nodes_program(client: &Client, namespace: &str) -> anyhow::Re
     let client = client.clone().with_timeout(REPLY_TIMEOUT);
     let path = format!("{PROGRAM_PATH}?namespace={namespace}");
     let answer = client.post(&path, &serde_json::json!({})).await;
-    let answer = answer.context("making an image of the nodes' program")?;
+    let answer = answer.context("making an image of the nodes' binary")?;
     let stored: StoredProgram = serde_json::from_value(answer)?;
     check_processors(&stored.architectures, &stored.node_architectures, true)?;
     Ok(stored.image)

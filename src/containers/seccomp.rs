@@ -159,7 +159,7 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SeccompError {
     /// The architecture is unknown, or is not this processor's.
-    #[error("the seccomp profile is for {0:?}, which this program does not know")]
+    #[error("the seccomp profile is for {0:?}, which this binary does not know")]
     Architecture(String),
     /// The profile has so many rules that a jump in the filter would be longer than BPF allows.
     #[error("the seccomp profile has too many rules for {0:?}")]

@@ -28,7 +28,7 @@ pub enum CommandError {
     #[error("the command is empty")]
     Empty,
     /// A newer version of this program wrote the command.
-    #[error("command version {0} is unknown (this program reads {COMMAND_VERSION})")]
+    #[error("command version {0} is unknown (this binary reads {COMMAND_VERSION})")]
     UnknownVersion(u8),
     /// The bytes are not MessagePack, or they contain an operation or a field that this program does not know.
     #[error("unreadable command: {0}")]

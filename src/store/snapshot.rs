@@ -45,7 +45,7 @@ pub enum RestoreError {
     #[error("the snapshot is incomplete: it has only {0} bytes")]
     Truncated(usize),
     /// Another version of this program wrote the snapshot.
-    #[error("snapshot version {0} is unknown (this program reads {SNAPSHOT_VERSION})")]
+    #[error("snapshot version {0} is unknown (this binary reads {SNAPSHOT_VERSION})")]
     UnknownVersion(u8),
     /// The snapshot was damaged in transit or storage.
     #[error("the snapshot's checksum does not match")]

@@ -388,7 +388,7 @@ async fn check_restored(
 
 #[derive(Args, Debug)]
 pub struct ImageArgs {
-    /// Push this program instead, which must be one for Linux and the host's processors
+    /// Push this binary instead, which must be one for Linux and the host's processors
     #[arg(long)]
     local: bool,
 }
@@ -397,7 +397,7 @@ impl ImageArgs {
     pub async fn execute(self, client: &Client, program: &dyn Program) -> anyhow::Result<()> {
         let image = if self.local {
             let package = program.package();
-            let package = package.context("making an image of this program")?;
+            let package = package.context("making an image of this binary")?;
             push::push(client, SHARED_IMAGES, PROGRAM_NAME, &package).await?
         } else {
             check_host(client).await?;
@@ -412,7 +412,7 @@ impl ImageArgs {
 pub struct UpgradeArgs {
     #[command(flatten)]
     target: Target,
-    /// Image whose entry point is Kagero [default: the host's program]
+    /// Image whose entry point is Kagero [default: the host's binary]
     #[arg(long, value_name = "IMAGE", value_parser = parse_image)]
     image: Option<String>,
     #[command(flatten)]
@@ -438,7 +438,7 @@ impl UpgradeArgs {
         print(if old == new {
             format!("{name} already runs {new}\n")
         } else {
-            format!("{name} runs {new} instead of {old}. Joined machines keep their programs\n")
+            format!("{name} runs {new} instead of {old}. Joined machines keep their binaries\n")
         });
         let mut outcome = Outcome::default();
         check_members(&current, &status, &mut outcome);

@@ -59,7 +59,7 @@ pub const EXAMPLES: &str = "Examples:
   kagero tenant create ci --nested 2 --manifests add-ons > ci.kubeconfig
   kagero tenant set shop --memory 2Gi
   kagero tenant upgrade shop                     to the host's version
-  kagero tenant image                            prints an image of the host's program, for Tenants in Git
+  kagero tenant image                            prints an image of the host's binary, for Tenants in Git
   kagero tenant delete ci --forget
   kagero tenant restore shop                     after a deletion by mistake";
 
@@ -112,7 +112,7 @@ enum TenantCommand {
     Revoke(credentials::RevokeArgs),
     /// Replace a tenant's secret, in two steps
     Rotate(credentials::RotateArgs),
-    /// Store the host's program as an image, and print its name for a Tenant's spec
+    /// Store the host's binary as an image, and print its name for a Tenant's spec
     Image(create::ImageArgs),
     /// List the tenants
     List(list::ListArgs),

@@ -50,7 +50,7 @@ pub struct Options {
     /// Memory of each nested node [default: 2Gi]
     #[arg(long, value_name = "QUANTITY", value_parser = parse_memory)]
     nested_memory: Option<String>,
-    /// Image whose entry point is Kagero [default: the host's program]
+    /// Image whose entry point is Kagero [default: the host's binary]
     #[arg(long, value_name = "IMAGE", value_parser = parse_image)]
     image: Option<String>,
     #[command(flatten)]

@@ -58,7 +58,7 @@ enum Goal {
 /// Fails unless the host has the kind Tenant.
 pub async fn check_host(client: &Client) -> anyhow::Result<()> {
     found(client.get("/apis/kagero.dev/v1").await)?
-        .context("the host's release has no Tenants: upgrade the host first, or use the program of that release")?;
+        .context("the host's release has no Tenants: upgrade the host first, or use the binary of that release")?;
     Ok(())
 }
 

@@ -63,7 +63,7 @@ pub async fn stage(
         return Ok(STAGED_PROGRAM);
     }
     print_stderr(format_args!(
-        "{}: sending the program ({} MB)",
+        "{}: sending the binary ({} MB)",
         machine.facts.destination,
         program.content.len() / 1_000_000
     ));
@@ -71,10 +71,10 @@ pub async fn stage(
     let sum = shell.run("sha256sum kagero", &[]).await?;
     ensure!(
         sum.starts_with(&program.sum),
-        "the program has arrived damaged: repeat the command"
+        "the binary has arrived damaged: repeat the command"
     );
     let trial = shell.run("chmod 755 kagero; ./kagero version", &[]).await;
-    trial.context("the program does not run there. Use a release's archive, with --programs")?;
+    trial.context("the binary does not run there. Use a release's archive, with --programs")?;
     machine.has_program = true;
     Ok(STAGED_PROGRAM)
 }

@@ -174,7 +174,7 @@ async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
     let architecture = match fact("architecture") {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
-        other => bail!("there is no program for {other}, only for x86_64 and aarch64"),
+        other => bail!("there is no binary for {other}, only for x86_64 and aarch64"),
     };
     let settings = shell.read(CONFIG_PATH).await?;
     let settings = settings

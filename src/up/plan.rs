@@ -177,7 +177,7 @@ pub fn steps(
         };
         ensure!(
             numbers(&facts.version) <= numbers(VERSION),
-            "{}: it has Kagero {}, and this is {VERSION}. Upgrade this computer's program",
+            "{}: it has Kagero {}, and this is {VERSION}. Upgrade this computer's binary",
             facts.destination,
             facts.version
         );
@@ -391,7 +391,7 @@ fn compare(
     let has_new_seeds = keys.iter().any(|key| *key == "seeds");
     let mut changes: Vec<_> = keys.iter().map(|key| format!("change `{key}`")).collect();
     let files = [
-        ("the program", facts.program != program),
+        ("the binary", facts.program != program),
         ("the unit", facts.unit != sha256(UNIT.as_bytes())),
         ("the variables", facts.environment != environment),
     ];

@@ -32,7 +32,7 @@ pub struct Sources {
     /// Restore from the store although something answers at the address of one of its nodes
     #[arg(long)]
     take_over: bool,
-    /// Folder with the release's archives and SHA256SUMS [default: this program where it fits, otherwise its folder]
+    /// Folder with the release's archives and SHA256SUMS [default: this binary where it fits, otherwise its folder]
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
 }

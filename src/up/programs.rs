@@ -66,7 +66,7 @@ impl Program {
             unpack(
                 folder
                     .or(own.parent())
-                    .context("this program has no folder")?,
+                    .context("this binary has no folder")?,
                 architecture,
             )?
         };
@@ -101,7 +101,7 @@ fn unpack(folder: &Path, architecture: &str) -> anyhow::Result<Vec<u8>> {
             return Ok(content);
         }
     }
-    anyhow::bail!("{name} has no program")
+    anyhow::bail!("{name} has no binary")
 }
 
 #[cfg(test)]

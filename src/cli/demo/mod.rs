@@ -62,7 +62,7 @@ pub struct DemoArgs {
     /// How pods run
     #[command(flatten)]
     pub containers: RuntimeArgs,
-    /// Image for the pods, only with Docker [default: a small web server, built from this program]
+    /// Image for the pods, only with Docker [default: a small web server, built from this binary]
     #[arg(long, env = "KAGERO_IMAGE", value_name = "IMAGE")]
     pub image: Option<String>,
     #[command(flatten)]

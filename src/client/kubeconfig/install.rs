@@ -68,7 +68,7 @@ pub fn install(path: &Path, contexts: &Contexts<'_>, current: Current) -> anyhow
             let extensions = json!([{"name": EXTENSION, "extension": {"file": ticket_path}}]);
             cluster["cluster"]["proxy-url"] = json!(ticket.proxy.url());
             cluster["cluster"]["extensions"] = extensions.clone();
-            let program = std::env::current_exe().context("finding this program")?;
+            let program = std::env::current_exe().context("finding this binary")?;
             let exec = json!({
                 "apiVersion": EXEC_VERSION,
                 "command": "/bin/sh",

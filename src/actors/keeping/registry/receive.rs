@@ -100,7 +100,7 @@ impl Registry {
         pack: PackProgram,
     ) -> Result<StoredProgram, Status> {
         let failed = |error: &dyn Display| {
-            Status::internal(format!("cannot make an image of the program: {error}"))
+            Status::internal(format!("cannot make an image of the binary: {error}"))
         };
         let package = Arc::new(run_blocking(pack).await.map_err(|it| failed(&it))?);
         let offer = Offer {

@@ -21,7 +21,7 @@ on 1 systemctl stop other
 changes_nothing kagero up "${three[@]}" --dry-run
 
 step 'the first command, cut off three times'
-killed_at 'sending the program' "${three[@]}"
+killed_at 'sending the binary' "${three[@]}"
 killed_at '113.1: installing' "${three[@]}"
 killed_at 'c: installing' "${three[@]}"
 nft add rule bridge switch closed ip daddr 10.0.0.3 udp dport 7443 drop

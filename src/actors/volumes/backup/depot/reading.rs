@@ -23,7 +23,7 @@ impl MemberDepot {
         let engine = engines.into_iter().find(|engine| engine.format() == format);
         let engine = engine.ok_or_else(|| {
             Failure::Refused(format!(
-                "this program cannot read the format {format:.20}; use the newest `kagero`"
+                "this binary cannot read the format {format:.20}; use the newest `kagero`"
             ))
         })?;
         Ok((
