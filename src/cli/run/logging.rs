@@ -38,6 +38,11 @@ const ALIASES: &[(&str, &str, &str)] = &[
     ("kagero_actors::protocol", "kagero_protocol", ""),
     ("kagero_actors::protocol::client", "kagero_cluster::rpc", ""),
     ("kagero_env::cloud", "kagero_cloud", ""),
+    ("kagero_epochs::disk::keeper", "kagero_epochs::disk::copy_writer", ""),
+    ("kagero_epochs::membership::joiner::restore_plan", "kagero_epochs::membership::joiner::restorer", ""),
+    ("kagero_leader::watchman", "kagero_leader::monitor", ""),
+    ("kagero_tenant::keeper", "kagero_tenant::controller", ""),
+    ("kagero_tenant::controller::tending", "kagero_tenant::controller::reconcile", ""),
 ];
 
 /// Checks a log filter. Each part without `=` must be a log level. [`Targets`] alone would read a mistyped level, such
@@ -130,6 +135,19 @@ mod tests {
             ("kagero::env::docker", "kagero_host::docker"),
             ("kagero::http::watch", "kagero_http::objects::watch"),
             ("kagero::cli::run", "kagero::cli::run"),
+            ("kagero_leader::watchman", "kagero_leader::monitor"),
+            (
+                "kagero_keeping::disk::keeper",
+                "kagero_epochs::disk::copy_writer",
+            ),
+            (
+                "kagero_keeping::membership::joiner::restore_plan",
+                "kagero_epochs::membership::joiner::restorer",
+            ),
+            (
+                "kagero_tenant::keeper::tending",
+                "kagero_tenant::controller::reconcile",
+            ),
         ] {
             let targets = parse(&format!("warn, {written}=debug,")).unwrap();
             assert!(targets.would_enable(module, &Level::DEBUG), "{written}");
