@@ -37,6 +37,7 @@ const KINDS: [(&str, &str, &str); 10] = [
     ("Service", "api/v1", "services"),
 ];
 
+/// Whether the project's namespace exists, and whose it is.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Ownership {
     Missing,

@@ -52,7 +52,7 @@ pub struct Pods {
     pub wake_time: Option<Duration>,
 }
 
-/// What requests have found since the pods last changed. Each time is the one until which they are held.
+/// What requests have found out about a backend since its pods last changed. Requests are held until the time given.
 #[derive(Clone, Copy, Debug)]
 enum BackendPhase {
     Untried(Instant),

@@ -30,13 +30,13 @@ const EVICTION_DELAY: SignedDuration = minutes(10);
 const PAUSE_MAX: SignedDuration = minutes(1);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
-/// So many ids are kept for one told problem.
+/// The most ids that the record keeps for one announced problem.
 const IDS_MAX: usize = 4;
 /// The record's room for told problems, which is enough for about 2,000. All parts stay below the size of a ConfigMap.
 const TOLD: Room = Room::of_bytes(600 << 10);
 /// Its room for past events that are not delivered yet.
 const PAST: Room = Room::of_bytes(64 << 10);
-/// The ids of so many past events are remembered.
+/// How many ids of past events are remembered, so that none is announced twice.
 const RECOUNTED_MAX: usize = 400;
 
 /// What the receiver knows. It is in the cluster's state, for the next leader.
@@ -132,7 +132,7 @@ pub struct Message {
     pub ended: Vec<Told>,
     /// What has happened while nobody could be told, or is over at once.
     pub past: Vec<Problem>,
-    /// How many more such events there were.
+    /// How many more past events there were, for which the record had no room.
     pub past_omitted: usize,
     /// How many problems the list has.
     pub open: usize,
@@ -159,13 +159,13 @@ fn claims<'a>(
     all.filter(|claim| seen.insert(*claim)).collect()
 }
 
-/// One leader's part of notifying. Invariant: a problem counts as told only after a delivery.
+/// Decides on one leader's messages. Invariant: a problem counts as told only after a delivery.
 pub struct Notifier {
     delay: SignedDuration,
     record: Record,
     /// Told problems that the record has no room for. The next leader tells them again.
     unrecorded: Vec<Told>,
-    /// By each id on the list.
+    /// Since when each problem has been on the list, by its id.
     listed: BTreeMap<String, Listed>,
     /// Since when each told problem has been gone, by its first id.
     gone: BTreeMap<String, Timestamp>,

@@ -41,10 +41,10 @@ const WATCHED: [&str; 9] = [
     "statefulsets.apps",
 ];
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Changes that come together are seen together.
+/// The pause before a pass, so that one pass sees all the changes that come together.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The leader's duty towards tenants.
+/// The controller of Tenants. It runs on the host's leader.
 #[doc(hidden)]
 pub struct Controller {
     pub program: Rc<dyn Program>,
@@ -120,7 +120,7 @@ async fn first_names(api: &dyn Api, board: &Board) -> anyhow::Result<Vec<String>
     Ok(names)
 }
 
-/// Returns once there is no such tenant, and none can return.
+/// Reconciles one tenant, pass after pass. Returns once there is no such tenant, and none can be brought back.
 async fn reconcile(
     api: &dyn Api,
     board: &Board,
@@ -130,7 +130,7 @@ async fn reconcile(
 ) -> (Name, Rc<Notify>) {
     let mut reconciler = Reconciler::new(api, board, program, name.clone());
     while let Some(rest) = Box::pin(reconciler.pass()).await {
-        // Either ends the rest.
+        // The next pass is due after this time, or as soon as one of the tenant's objects changes.
         _ = timeout(rest, alarm.notified()).await;
         sleep(PAUSE).await;
     }

@@ -53,7 +53,7 @@ use crate::machines::DescribeFleet;
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 /// Without any change, only time can make a problem, such as a certificate that ends.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// So many readers cost no more than one.
+/// A list this young is used again for an answer, so that many readers cost no more than one.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 /// The time for a question to the leader, with an election. A trial waits 10 s for its receivers.
 const ASK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -68,7 +68,7 @@ pub struct Dependencies {
     pub node: String,
     /// This node's view of its cluster.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
-    /// Has the decoded objects.
+    /// Provides the leader's cache of decoded objects.
     pub informer: Recipient<GetCache>,
     /// Knows the voters, the quota and the object store.
     pub cluster: Recipient<DescribeCluster>,
@@ -78,21 +78,21 @@ pub struct Dependencies {
     pub vitals: MeasureVitals,
     /// This node's settings. Without them, it neither compares nor saves those of the others.
     pub settings: Option<Report>,
-    /// The level of namespaces without a label.
+    /// The Pod Security level of namespaces that have no label for it.
     pub pod_security: kagero_resource::PodSecurity,
-    /// Writes down what was told, and the settings.
+    /// Stores in the cluster's state which problems were notified, and the settings.
     pub submit: Recipient<Submit>,
-    /// Get the messages and the heartbeats.
+    /// The outside services that get the notifications and the heartbeats.
     pub receivers: Receivers,
     /// Connects to other nodes.
     pub network: Rc<dyn Network>,
-    /// Dates the list.
+    /// Provides the times in the list of problems.
     pub clock: Rc<dyn Clock>,
-    /// Makes the list.
+    /// Computes the list of problems, so that the monitor's lane stays free.
     pub workers: WorkerThreads,
 }
 
-/// The actor. It runs on every node.
+/// The actor that answers questions about problems. It runs on every node, but only the leader's makes the list.
 pub struct Monitor(Rc<Post>);
 
 struct Post {
@@ -106,7 +106,7 @@ struct Post {
 /// What belongs to one term as the leader.
 struct Shift {
     term: (ClusterId, Term),
-    /// Held during a round.
+    /// Locked during a round, which is one computation of the list.
     state: Mutex<ShiftState>,
     sender: Sender,
     saver: Saver,
@@ -329,7 +329,7 @@ impl Post {
         Ok(judgement)
     }
 
-    /// As much of the list as an answer takes.
+    /// The problems that `reader` may see, as JSON, cut to the size limit of an answer.
     async fn list(&self, judgement: Arc<Judgement>, reader: Option<User>) -> Result<Bytes, Status> {
         let view = self.deps.cluster_view.read(|state| state.view.clone());
         let view = view.ok_or_else(not_leader)?;

@@ -61,7 +61,7 @@ impl SlotProcess {
         Ok(Self { channel, process })
     }
 
-    /// An error is the slot's trouble, or [`Killed`].
+    /// Runs one case. A case that fails is an outcome; an error is a failure of the slot itself, or [`Killed`].
     pub async fn run(&mut self, case: Case) -> anyhow::Result<Outcome> {
         self.ask(case).await
     }

@@ -12,7 +12,7 @@ use crate::turns::Room;
 const NTFY_BYTES_MAX: usize = 3_500;
 /// Any host may be an ntfy, which refuses to fill a template from more than 32 KiB.
 const JSON_BYTES_MAX: usize = 32_000;
-/// The part of it for the `groups`.
+/// The part of [`JSON_BYTES_MAX`] that the field `groups` may take.
 const GROUPS_BYTES_MAX: usize = 4_000;
 /// The part for the names of the lists, and for the counts.
 const FIELDS_BYTES: usize = 200;
@@ -41,9 +41,9 @@ pub enum Format {
 pub struct Post {
     /// A parameter to add to the URL.
     pub parameter: Option<(&'static str, &'static str)>,
-    /// Their values are visible ASCII.
+    /// The request's headers. Their values are visible ASCII.
     pub headers: Vec<(&'static str, String)>,
-    /// UTF-8.
+    /// The request's body, in UTF-8.
     pub body: String,
 }
 
@@ -67,7 +67,7 @@ impl Format {
         }
     }
 
-    /// As in the setting `notify-format`.
+    /// The format's name, as in the setting `notify-format`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Json => "json",

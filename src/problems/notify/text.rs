@@ -14,13 +14,13 @@ const EFFECT_LINES_MAX: usize = 6;
 /// A line of a shortened paragraph.
 const SHORT_LINE_BYTES_MAX: usize = 240;
 const TITLE_BYTES_MAX: usize = 200;
-/// For the line that counts what has no room.
+/// The room that is kept for the last line, which counts the problems that did not fit.
 const REST_BYTES: usize = 120;
 
-/// Makes users' text mean nothing to a receiver.
+/// Escapes users' text, so that a receiver does not read it as markup.
 pub(super) type Escape = fn(&str) -> String;
 
-/// When the problems of a paragraph are.
+/// Whether the problems of a paragraph still last, or are past events.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Tense {
     Present,
@@ -31,11 +31,11 @@ enum Tense {
 struct Paragraph<'a> {
     tense: Tense,
     members: Vec<&'a Problem>,
-    /// Only for many.
+    /// A line for all members together; `None` if there is only one.
     summary: Option<String>,
 }
 
-/// The worst first.
+/// The paragraphs of a message, the most severe first.
 fn paragraphs(message: &Message) -> Vec<Paragraph<'_>> {
     let mut all = Vec::new();
     for (tense, problems) in [
@@ -101,7 +101,7 @@ impl Paragraph<'_> {
         }
     }
 
-    /// All in one line.
+    /// The paragraph in one line: its head, and the number of its effects.
     fn brief(&self) -> String {
         match self.effect_count() {
             0 => self.head(),

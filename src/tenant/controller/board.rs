@@ -101,7 +101,7 @@ impl Board {
         self.alarms.borrow().values().for_each(|it| it.notify_one());
     }
 
-    /// For how long this leader has kept the tenants.
+    /// For how long this leader's controller has run.
     pub fn age(&self) -> Duration {
         self.filled.get().map_or_default(Instant::elapsed)
     }

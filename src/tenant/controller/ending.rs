@@ -21,7 +21,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 
 pub(super) enum Life {
     Living(Box<Living>),
-    /// With the longest time until the next pass.
+    /// The tenant is deleted, but work remains. Has the longest time until the next pass.
     Ending(Duration),
     Over,
 }

@@ -21,11 +21,11 @@ use crate::record::{Name, Record, fingerprints};
 use crate::template::{MEMBERS_MAX, member_name};
 use crate::{Program, health};
 
-/// Enough for a member on a busy host.
+/// How long a member may take to answer. It is enough on a busy host.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// An object store may be slow to refuse.
+/// How long the check of a tenant's object store may take. A store may be slow to refuse.
 const STORE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Far less than they are valid.
+/// Credentials are made anew at this age, long before they expire.
 const CREDENTIALS_AGE_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) struct Inquiry<'a> {
@@ -34,7 +34,7 @@ pub(super) struct Inquiry<'a> {
     credentials: Option<(Credentials, Vec<String>, Instant)>,
     /// The node port of each running member, on its own machine.
     servers: Vec<String>,
-    /// Each failure turns to the next server.
+    /// The number of failed requests. After each, the next server is asked.
     failures: Cell<usize>,
     /// The fingerprints of the last secret whose credentials the tenant has accepted.
     pub accepted: Vec<String>,

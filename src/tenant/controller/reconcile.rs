@@ -38,7 +38,7 @@ use crate::{Program, resolve, template};
 
 /// How often a tenant is asked how it is, and a change that could not begin is tried again.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(15);
-/// The same while it is not well, or on trial.
+/// Takes the place of [`IDLE_INTERVAL`] while a tenant is not well, or its image is on trial.
 const WORRIED_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) struct Reconciler<'a> {
@@ -54,11 +54,11 @@ pub(super) struct Reconciler<'a> {
     failed_replacement: Option<(Instant, String)>,
     /// Since when the present step waits, and how far it has come.
     pub waiting: Option<(Instant, u8)>,
-    /// What it has last tried to begin, and when.
+    /// The change that this task has last tried to begin, and when.
     pub begun: Option<(Wish, Instant)>,
     /// When the tenant was last asked, and how many members were ready then.
     asked: Option<(Instant, usize)>,
-    /// The reading of the host that it has last used.
+    /// The reading of the host's Nodes that this task has last used.
     host: Weak<Host>,
 }
 
@@ -403,7 +403,7 @@ impl<'a> Reconciler<'a> {
     }
 }
 
-/// Whether the same may succeed a moment later.
+/// Whether the failed request may succeed a moment later.
 pub(super) fn is_temporary(error: &anyhow::Error) -> bool {
     error
         .downcast_ref()

@@ -32,7 +32,7 @@ struct Run {
     host: Rc<Host>,
     ports: Ports,
     rollout: Rollout,
-    /// What was stored before it.
+    /// The controller's state as it is stored, without the rollout.
     state: ControllerState,
 }
 
@@ -109,7 +109,7 @@ impl From<anyhow::Error> for Hold {
 }
 
 impl Reconciler<'_> {
-    /// Returns the longest time until the next one.
+    /// Makes the rollout's next step, if it is due. Returns the longest time until the next pass.
     pub(super) async fn step(&mut self, seen: &mut Seen) -> anyhow::Result<Duration> {
         let mut run = self.load_run(seen).await?;
         let wish = run.rollout.wish.clone();

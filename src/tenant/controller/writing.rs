@@ -21,9 +21,9 @@ const CONFLICTS_MAX: usize = 3;
 
 /// An object that is not as it should be.
 pub(super) enum Flaw {
-    /// The API does not take it.
+    /// The host's API refuses the write.
     Refused { object: String, status: Status },
-    /// It is set right when this has passed.
+    /// It can be repaired only later. The text says what it waits for.
     Waiting(String),
 }
 

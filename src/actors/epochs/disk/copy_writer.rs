@@ -46,10 +46,10 @@ pub struct CopyStatus {
     pub problem: Option<String>,
 }
 
-/// Writes a node's files. Cheap to clone.
+/// Writes the cluster's members and copies of its state to this node's disk. Cheap to clone.
 #[derive(Clone)]
 pub struct CopyWriter {
-    /// The files.
+    /// The files on this node's disk.
     pub disk: Disk,
     /// This node's name.
     pub node: String,
@@ -57,7 +57,7 @@ pub struct CopyWriter {
     pub has_init: bool,
     /// Provides the state and the configuration.
     pub peer: Addr<RaftPeer>,
-    /// Shows when they change.
+    /// Shows when the state or the configuration changes.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// The node's cluster, also while it has no replica.
     pub cluster: watch::Receiver<Option<ClusterId>>,
@@ -69,7 +69,7 @@ pub struct CopyWriter {
     pub clock: Rc<dyn Clock>,
     /// Generates the names of Events.
     pub entropy: Entropy,
-    /// For `kagero status`.
+    /// What the newest copy lacks, for `kagero status`.
     pub status: Rc<RefCell<CopyStatus>>,
 }
 

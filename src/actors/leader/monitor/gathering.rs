@@ -20,7 +20,7 @@ use super::polling::contact_of;
 use crate::machines::DescribeFleet;
 use crate::session::SILENCE_NOT_READY_MS;
 
-/// All but the nodes' answers, the sender's part, and what [`add_from_state`] adds.
+/// Gathers the facts, except for the nodes' answers, the sender's part, and what [`add_from_state`] adds.
 pub(super) async fn facts(deps: &Dependencies, cache: Cache) -> Result<Facts, Status> {
     let status = deps
         .cluster
@@ -71,7 +71,7 @@ fn votes(status: &ClusterStatus) -> Votes {
     }
 }
 
-/// Decodes objects, so it is for the pool.
+/// Adds the facts that need objects to be decoded. That is slow, so call it on a worker thread.
 pub(super) fn add_from_state(facts: &mut Facts) {
     facts.claims = overview::claims(&facts.view, facts.now);
     let store = match facts.store {

@@ -46,9 +46,9 @@ pub struct Receivers {
 /// Where messages go, and how.
 #[derive(Clone)]
 pub struct Notify {
-    /// Takes them.
+    /// The service that gets the messages.
     pub receiver: Rc<dyn Receiver>,
-    /// Their form.
+    /// The format that this service expects.
     pub format: Format,
     /// How long a problem must have been on the list.
     pub delay: SignedDuration,
@@ -63,7 +63,7 @@ struct Messages {
     notify: Notify,
     cluster: String,
     notifier: RefCell<Notifier>,
-    /// What the state has.
+    /// The record as the cluster's state has it. The notifier's may be newer.
     stored: RefCell<Record>,
     is_sending: Cell<bool>,
     failure: RefCell<Option<String>>,
@@ -158,7 +158,7 @@ impl Sender {
         }
     }
 
-    /// Calls both receivers at once.
+    /// Sends a trial message and a heartbeat at once, for `kagero notify`.
     pub(super) async fn try_out(&self, node: &str, judgement: &Judgement) -> Trial {
         let message = Message {
             is_trial: true,

@@ -8,7 +8,8 @@ use kagero_problems::OUTAGE_MIN;
 use kagero_raft::Term;
 use kagero_records::vitals::Leaderless;
 
-/// It is told of each look at the cluster, so it also notices a time in which its process was frozen.
+/// This node's last long time without a leader. It is updated at each look at the cluster, so it also notices a time in
+/// which the process was frozen.
 #[derive(Default)]
 pub(super) struct OutageLog(RefCell<Option<Memory>>);
 

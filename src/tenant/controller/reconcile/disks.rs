@@ -22,7 +22,7 @@ use crate::{address, is_deleted, name_of, text};
 
 /// The generation in the wish of a replacement that nobody has asked for. A Tenant's is at least 1.
 const UNASKED: i64 = 0;
-/// After a replacement has failed.
+/// The pause before the next try, after the replacement of a lost member has failed.
 const REST: Duration = Duration::from_secs(60);
 
 impl Reconciler<'_> {

@@ -16,7 +16,7 @@ use crate::{digest, name_of};
 /// `kubectl rollout restart` sets it in a pod template. To take it back would restart the pods again.
 const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
-/// What an object needs.
+/// What must be done to make an object what it should be.
 #[derive(Debug, PartialEq)]
 pub enum Need {
     Nothing,
@@ -37,7 +37,7 @@ pub struct Exact {
 }
 
 impl Exact {
-    /// Writes nothing.
+    /// Finds out what must be done to make `live` what is `wanted`. Writes nothing.
     pub async fn need(
         &mut self,
         place: &Objects<'_>,
@@ -182,7 +182,7 @@ fn update(wanted: &Value, live: &Value) -> Value {
     object
 }
 
-/// What matters of an object.
+/// The fields by which an object is compared: all but its status, and of its metadata only the marks of `wanted`.
 fn essence(wanted: &Value, object: &Value) -> Value {
     let mut fields: Map<_, _> = object.as_object().cloned().unwrap_or_default();
     fields.remove("status");

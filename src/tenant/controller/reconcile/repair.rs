@@ -45,7 +45,7 @@ impl Reconciler<'_> {
         self.memory.recall_record(record.as_ref())
     }
 
-    /// Leaves what it cannot repair in `seen.damage`.
+    /// Makes the tenant's objects what its record says. Notes in `seen.damage` what it cannot repair.
     pub(super) async fn repair(&mut self, seen: &mut Seen) -> anyhow::Result<()> {
         let Some(stored) = seen.stored.clone() else {
             return Ok(());

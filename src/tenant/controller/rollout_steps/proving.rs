@@ -221,7 +221,7 @@ impl Reconciler<'_> {
         Ok(())
     }
 
-    /// A program that hangs does not restart.
+    /// Checks that the tenant answers. A member that hangs does not restart, so its pod shows nothing.
     async fn check_serves(
         &mut self,
         record: &Record,

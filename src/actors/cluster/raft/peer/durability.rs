@@ -21,7 +21,7 @@ use crate::journal::writer::Journal;
 /// The pause between two steps of the journal's compaction.
 const COMPACTION_PAUSE: Duration = Duration::from_millis(1);
 
-/// Where a peer's entries are kept.
+/// Where a peer saves its entries, and whether it waits for that before it acknowledges them.
 #[derive(Clone)]
 pub struct DurabilityOptions {
     /// The node's name.
@@ -50,7 +50,7 @@ pub struct GetWarning;
 pub struct WholeLog {
     /// The state after the committed entries.
     pub committed: StateCopy,
-    /// The other entries.
+    /// The entries after the committed ones.
     pub uncommitted: Vec<Entry>,
     /// Whether this peer acknowledges changes only when its disk has them.
     pub is_synced: bool,
@@ -70,15 +70,15 @@ pub struct Receipt {
     is_synced: bool,
 }
 
-/// What a peer knows about one epoch's log.
+/// How much of one epoch's log is saved well enough for the peer to acknowledge it.
 #[derive(Default)]
 struct Word {
     cluster: Option<ClusterId>,
-    /// The last entry that waits for nothing.
+    /// The last entry that need not wait for the disk.
     kept: (Index, Term),
-    /// Those of the newest configuration.
+    /// The voters of the newest configuration.
     voters: VotingNodes,
-    /// Those on the disk, and the log's last term when they were written.
+    /// The voters that the disk has recorded, and the log's last term when they were written.
     recorded: (VotingNodes, Term),
     /// Whether the disk may say that all changes are synced. Until it says otherwise, they must be.
     is_synced: bool,

@@ -20,7 +20,7 @@ use crate::death::{Proof, describe_lookalike, is_same_node, proof_of_death};
 /// How long a majority waits for the other members and seeds. After a power cut, one of them may have a newer copy.
 const STRAGGLERS_WAIT: Duration = Duration::from_secs(30);
 
-/// A restore that may go ahead.
+/// A restore that may go ahead: who begins the next epoch, from which state, and what may be lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub struct RestorePlan {
@@ -51,7 +51,7 @@ pub struct RestorePlan {
     pub accepts_gap: bool,
     /// The copies that cannot be read, each with the reason.
     pub unreadable: Vec<String>,
-    /// The same without the nodes whose data directory is empty. Those get a new copy when they join.
+    /// Like `unreadable`, but without the nodes whose data directory is empty. Those get a new copy when they join.
     pub damaged: Vec<String>,
 }
 
@@ -288,7 +288,7 @@ pub(super) fn needs_bystanders(
     progress(&restarted) > progress(answers)
 }
 
-/// See [`RestorePlan::moved`].
+/// The voters whose disks answer on other machines: see [`RestorePlan::moved`].
 fn moved_voters(members: &Members, newcomers: &[Newcomer]) -> impl Iterator<Item = ListedNode> {
     let has_stayed = |voter: &ListedNode| newcomers.iter().any(|it| it.has_stayed(voter));
     let may_run = !members.meets_every_quorum(has_stayed);

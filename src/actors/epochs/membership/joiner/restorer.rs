@@ -143,7 +143,7 @@ pub(super) struct LoadedArchive {
     remembered: Option<ClusterId>,
     /// Whether the restore can do without the archive.
     has_majority: bool,
-    /// Why it does, for the operator.
+    /// Why the restore does without the archive, for the operator.
     left_out: Option<String>,
     /// Whether `snapshot` is from `restore-from`.
     is_trial: bool,

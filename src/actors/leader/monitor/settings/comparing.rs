@@ -25,7 +25,7 @@ pub(super) struct Agreement {
     pub text: Option<String>,
 }
 
-/// The nodes that mean the same.
+/// The nodes whose values of a setting mean the same, although their texts may differ.
 struct Party<'a> {
     /// The first text that one of them gives.
     text: Option<&'a str>,
