@@ -6,17 +6,17 @@ use std::path::Path;
 use std::{env, fs};
 
 const JOINER: &str = "kagero_epochs::membership::joiner";
-const JOINER_FOLDER: &str = "../../src/actors/epochs/membership/joiner";
+const JOINER_FOLDER: &str = "../../src/node/epochs/membership/joiner";
 
 /// Each copied module: its parent, its name and its folder. `product` calls the others.
 const MODULES: [(&str, &str, &str); 9] = [
-    ("kagero_cluster", "disk_link", "../../src/actors/cluster"),
+    ("kagero_cluster", "disk_link", "../../src/node/replica"),
     (
         "kagero_epochs::recovery",
         "continuation",
-        "../../src/actors/epochs/recovery",
+        "../../src/node/epochs/recovery",
     ),
-    ("kagero_epochs", "death", "../../src/actors/epochs"),
+    ("kagero_epochs", "death", "../../src/node/epochs"),
     (JOINER, "founding", JOINER_FOLDER),
     (JOINER, "next_action", JOINER_FOLDER),
     (JOINER, "phases", JOINER_FOLDER),

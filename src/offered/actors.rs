@@ -249,7 +249,7 @@ pub mod leader {
     }
 
     /// `MachineKeeper` runs on the leader: it asks the cloud which machines exist, and starts and stops them as
-    /// `control/machines.rs` decides.
+    /// `kubernetes/control/machines.rs` decides.
     pub mod machines {
         pub use kagero_actors::leader::machines::{Dependencies, MachineKeeper};
     }

@@ -90,7 +90,7 @@ async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
 }
 
 /// A worker is a node that only runs pods. An attacker who compromises a worker gets its certificate and key, so these
-/// must not give access to the API. `src/node/tests/workers.rs` tests what a worker may ask of other nodes.
+/// must not give access to the API. `src/node/assembly/tests/workers.rs` tests what a worker may ask of other nodes.
 #[actix_web::test]
 async fn a_workers_certificate_grants_access_to_no_resource() {
     let (_backend, _admin, secured_api, _) = apis_with_ci_token().await;

@@ -1,5 +1,5 @@
 //! Tests the API of ResourceQuotas, LimitRanges, autoscalers and `metrics.k8s.io`. Their effects are tested in
-//! `src/resource/plan` and `src/control`.
+//! `src/kubernetes/resource/plan` and `src/kubernetes/control`.
 
 use actix_web::test::TestRequest;
 use kagero_test_support::client::{Answer, Api, get, names, patch, post, send, start};

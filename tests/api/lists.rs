@@ -525,7 +525,7 @@ async fn a_large_object_is_sent_to_every_client_in_small_pieces_without_being_co
         while bytes < OBJECT_BYTES {
             let piece = poll_fn(|cx| Pin::new(&mut body).poll_next(cx)).await;
             let piece = piece.unwrap().unwrap();
-            // 96 KiB is `PIECE_BYTES_MAX` in `src/http/text.rs`.
+            // 96 KiB is `PIECE_BYTES_MAX` in `src/node/http/text.rs`.
             assert!(piece.len() <= 96 << 10, "{} bytes for {uri}", piece.len());
             bytes += piece.len();
             // A piece of exactly 64 KiB is a slice of the object's buffer.

@@ -1,4 +1,4 @@
-//! Tests Services and their endpoints as clients see them. No controllers run here; they are tested in `src/control`.
+//! Tests Services and their endpoints as clients see them. No controllers run here; they are tested in `src/kubernetes/control`.
 
 use actix_web::test::TestRequest;
 use kagero_test_support::client::{Api, WatchStream, event, get, names, patch, post, send, start};

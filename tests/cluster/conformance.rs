@@ -142,7 +142,7 @@ fn a_pod_does_not_start_before_its_trust_bundle_exists() {
             "containers with unready status: [c]"
         );
     }
-    let authority = include_str!("../../src/resource/validate/testdata/authority.pem");
+    let authority = include_str!("../../src/kubernetes/resource/validate/testdata/authority.pem");
     let bundle = json!({"apiVersion": "certificates.k8s.io/v1", "kind": "ClusterTrustBundle",
         "metadata": {"name": BUNDLE, "labels": selector["matchLabels"]},
         "spec": {"signerName": "example.com/s", "trustBundle": authority}});

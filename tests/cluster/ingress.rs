@@ -1,6 +1,6 @@
 //! Tests certificates for Ingresses with a real ACME server: the first certificate, its renewal, and a refused order.
 //!
-//! The unit tests of the Ingress proxy are in `src/ingress` and `src/actors/machine/ingress`.
+//! The unit tests of the Ingress proxy are in `src/pods/ingress` and `src/node/local_pods/ingress`.
 
 use std::fs;
 use std::process::Command;

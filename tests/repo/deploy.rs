@@ -1,6 +1,6 @@
 //! Checks the files in `deploy/`: systemd accepts the units, and the manifests and scripts are valid.
 //!
-//! `src/cli/settings.rs` tests the sample configuration; the end-to-end suites apply the manifests.
+//! `src/commands/cli/settings.rs` tests the sample configuration; the end-to-end suites apply the manifests.
 
 mod install;
 
@@ -150,7 +150,7 @@ fn the_shell_scripts_have_valid_posix_syntax() {
 
 #[test]
 fn the_cloud_modules_and_the_program_have_the_same_month() {
-    let program = fs::read_to_string("src/client/cost.rs").unwrap();
+    let program = fs::read_to_string("src/commands/client/cost.rs").unwrap();
     let (_, rest) = program.split_once("HOURS_PER_MONTH: f64 = ").unwrap();
     let hours: f64 = rest.split_once(';').unwrap().0.parse().unwrap();
     let module = fs::read_to_string("deploy/cloud/common/costs.tf").unwrap();

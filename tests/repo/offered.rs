@@ -13,12 +13,12 @@ const OWN_MODULES: [(&str, &str); 5] = [
         "actors agent cli control env http node raft resource schedule store",
     ),
     (
-        "src/cli/mod.rs",
+        "src/commands/cli/mod.rs",
         "Cli Command RuntimeChoice SecretCommand access client main pause run secret_source web",
     ),
-    ("src/cli/pause.rs", "pause"),
-    ("src/cli/run.rs", "RunArgs VoterChoice"),
-    ("src/cli/web.rs", "web"),
+    ("src/commands/cli/pause.rs", "pause"),
+    ("src/commands/cli/run.rs", "RunArgs VoterChoice"),
+    ("src/commands/cli/web.rs", "web"),
 ];
 
 fn words(code: &str) -> impl Iterator<Item = &str> {
@@ -118,8 +118,8 @@ fn globs_modules_and_new_names_are_found() {
         "\npub mod clock;\npub const fn start() {}\npub(crate) fn stop() {}\npub use a::{B, c::*};";
     let sources = [
         Source::new("src/offered/env.rs", list, false),
-        Source::new("src/env/lib.rs", inner, false),
-        Source::new("src/io/tcp.rs", "pub fn clock() {}", false),
+        Source::new("src/node/interfaces/lib.rs", inner, false),
+        Source::new("src/wire/transport/tcp.rs", "pub fn clock() {}", false),
     ];
     assert_eq!(
         wholesale_exports(&sources),

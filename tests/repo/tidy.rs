@@ -1,5 +1,5 @@
 //! Checks style rules in every Rust file, e.g. which rooms may import each other. (A room is a crate's folder in
-//! `src` or `src/actors`.) For each rule, a test shows that the rule detects a violation.
+//! `src` or `src/node/peer_port`.) For each rule, a test shows that the rule detects a violation.
 //!
 //! The rules look only for words and braces. Rules that need types are lints (see `.clippy.toml`).
 
@@ -80,12 +80,12 @@ const IMPURE_WORDS: [&str; 16] = [
 ];
 /// These modules count as test code. They are not under `#[cfg(test)]`, because the tests of other crates use them, too.
 const SHARED_TEST_MODULES: [&str; 6] = [
-    "src/actors/cluster/testing",
-    "src/io/test_network",
-    "src/protocol/testing",
-    "src/control/world",
-    "src/env/testing",
-    "src/resource/world",
+    "src/node/replica/testing",
+    "src/wire/transport/test_network",
+    "src/wire/protocol/testing",
+    "src/kubernetes/control/world",
+    "src/node/interfaces/testing",
+    "src/kubernetes/resource/world",
 ];
 /// Markers of unfinished code. Each is split in two, so that this file does not break its own rule.
 const UNFINISHED_MARKERS: [&str; 5] = [
@@ -190,7 +190,7 @@ fn rooms_import_in_order(source: &Source) -> Violations {
 }
 
 fn actors_import_in_order(source: &Source) -> Violations {
-    let below = source.path.strip_prefix("src/actors/");
+    let below = source.path.strip_prefix("src/node/peer_port/");
     let Some((_, inside)) = below.and_then(|below| below.split_once('/')) else {
         return Violations::new();
     };
@@ -485,37 +485,37 @@ fn assert_rule(rule: Rule, path: &str, bad: &str, good: &str) {
 fn forbidden_imports_between_rooms_are_found() {
     let check = |path, bad, good| assert_rule(rooms_import_in_order, path, bad, good);
     check(
-        "src/raft/log.rs",
+        "src/consensus/raft/log.rs",
         "use kagero_store::View;",
         "use kagero_raft::Term;",
     );
     check(
-        "src/store/view.rs",
+        "src/consensus/store/view.rs",
         "use kagero_raft::Term;",
         "use kagero_store::Key;",
     );
     check(
-        "src/agent/pod.rs",
+        "src/kubernetes/agent/pod.rs",
         "use kagero_control::Plan;",
         "use kagero_resource::Request;",
     );
     check(
-        "src/http/app.rs",
+        "src/node/http/app.rs",
         "use {kagero_store::{View, Key}, kagero_client::Client};",
         "use {kagero_store::{View, client}, kagero_env::Env};",
     );
     check(
-        "src/actors/machine/worker/session.rs",
+        "src/node/local_pods/worker/session.rs",
         "use kagero_leader::session;",
         "use kagero_volumes::folders;",
     );
     check(
-        "src/node/lib.rs",
+        "src/node/assembly/lib.rs",
         "kagero_host::docker();",
         "// kagero_host\nkagero_http::app();",
     );
     check(
-        "src/raft/log.rs",
+        "src/consensus/raft/log.rs",
         "use kagero_env::Env;",
         "#[cfg(test)]\nmod tests { use kagero_env::Env; }",
     );
@@ -525,22 +525,22 @@ fn forbidden_imports_between_rooms_are_found() {
 fn an_import_cycle_in_actors_is_found() {
     let check = |path, bad, good| assert_rule(actors_import_in_order, path, bad, good);
     check(
-        "src/actors/cluster/rpc.rs",
+        "src/node/replica/rpc.rs",
         "use crate::raft::peer::Propose;",
         "use crate::periodic::every;",
     );
     check(
-        "src/actors/cluster/metrics.rs",
+        "src/node/replica/metrics.rs",
         "use crate::{rpc::RpcClient, raft::peer};",
         "use crate::{rpc::RpcClient, epoch};",
     );
     check(
-        "src/actors/cluster/epoch/mod.rs",
+        "src/node/replica/epoch/mod.rs",
         "use super::raft::peer;",
         "use super::rpc; use super::super::raft::Term;",
     );
     check(
-        "src/actors/epochs/archive/claim.rs",
+        "src/node/epochs/archive/claim.rs",
         "use super::super::{disk, membership};",
         "use super::recovery::Promise;",
     );
@@ -548,12 +548,12 @@ fn an_import_cycle_in_actors_is_found() {
 
 #[test]
 fn impure_words_in_pure_rooms_are_found() {
-    let check = |bad, good| assert_rule(pure_rooms_are_pure, "src/control/plan.rs", bad, good);
+    let check = |bad, good| assert_rule(pure_rooms_are_pure, "src/kubernetes/control/plan.rs", bad, good);
     check("async fn f() {}", "fn asynchronous() {}");
     check("let now = Timestamp::now();", "fn f(now: Timestamp) {}");
     check("use tokio::time;", "//! knows no tokio\n");
     check("let x = rand::rng();", "let x = \"rand::rng\";");
-    let actor = Source::new("src/actors/a.rs", "async fn f() { g().await }", false);
+    let actor = Source::new("src/node/peer_port/a.rs", "async fn f() { g().await }", false);
     assert!(
         pure_rooms_are_pure(&actor).is_empty(),
         "actors may be impure"
@@ -562,7 +562,7 @@ fn impure_words_in_pure_rooms_are_found() {
 
 #[test]
 fn missing_module_docs_are_found() {
-    let path = "src/raft/node.rs";
+    let path = "src/consensus/raft/node.rs";
     assert_rule(
         files_begin_with_a_module_doc,
         path,
@@ -573,7 +573,7 @@ fn missing_module_docs_are_found() {
 
 #[test]
 fn forbidden_words_are_found() {
-    let path = "src/env/tcp.rs";
+    let path = "src/node/interfaces/tcp.rs";
     let in_test_code = "#[test]\n#[cfg(test)]\nfn t() { x.unwrap(); }";
     assert_rule(
         only_tests_unwrap,

@@ -1,6 +1,6 @@
 //! One machine: its process, its journal and its disk, and what each fault leaves of them.
 //!
-//! This follows `cluster/raft/peer/durability.rs` and `epochs/disk` in `src/actors`. A new process starts at once: a machine
+//! This follows `cluster/raft/peer/durability.rs` and `epochs/disk` in `src/node/peer_port`. A new process starts at once: a machine
 //! that is off is one that nobody reaches.
 
 use crate::attempts::Attempt;

@@ -459,7 +459,7 @@ mod tests {
 
     #[test]
     fn a_panic_is_reported_with_location_and_message() {
-        let log = "INFO starting\n\nthread 'main' (38) panicked at src/raft/snapshot.rs:42:9:\n\
+        let log = "INFO starting\n\nthread 'main' (38) panicked at src/consensus/raft/snapshot.rs:42:9:\n\
                    nobody has applied what is not committed\nstack backtrace:\n";
         let found = find_panic(log).unwrap();
         assert!(found.ends_with("snapshot.rs:42:9: nobody has applied what is not committed"));

@@ -53,7 +53,7 @@ pub fn check(world: &World) -> Result<u64, NotIsolated> {
 }
 
 /// Whether the rules allow `from` to connect to at least one port of `to`. This imitates the kernel rules of
-/// `pod_network/policies.rs`. If the machine has no rules (`None`), every connection is allowed. If it has rules but
+/// `pods/pod_network/policies.rs`. If the machine has no rules (`None`), every connection is allowed. If it has rules but
 /// none for `to`, no connection is allowed.
 fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
     let matches_client = |rule: &AllowRule| rule.peers.contains(from);

@@ -2,17 +2,17 @@
 
 use super::{Mutant, Patch};
 
-const ELECTION: &str = "src/raft/election.rs";
-const NODE: &str = "src/raft/node.rs";
-const LOG: &str = "src/raft/log.rs";
-const QUORUM: &str = "src/raft/quorum.rs";
-const REPLICATION: &str = "src/raft/replication.rs";
-const PROGRESS: &str = "src/raft/progress.rs";
-const READ: &str = "src/raft/read.rs";
-const SNAPSHOT: &str = "src/raft/snapshot.rs";
-const MEMBERSHIP: &str = "src/raft/membership.rs";
-const MEMBERSHIP_PLAN: &str = "src/raft/membership_plan.rs";
-const TRANSFER: &str = "src/raft/transfer.rs";
+const ELECTION: &str = "src/consensus/raft/election.rs";
+const NODE: &str = "src/consensus/raft/node.rs";
+const LOG: &str = "src/consensus/raft/log.rs";
+const QUORUM: &str = "src/consensus/raft/quorum.rs";
+const REPLICATION: &str = "src/consensus/raft/replication.rs";
+const PROGRESS: &str = "src/consensus/raft/progress.rs";
+const READ: &str = "src/consensus/raft/read.rs";
+const SNAPSHOT: &str = "src/consensus/raft/snapshot.rs";
+const MEMBERSHIP: &str = "src/consensus/raft/membership.rs";
+const MEMBERSHIP_PLAN: &str = "src/consensus/raft/membership_plan.rs";
+const TRANSFER: &str = "src/consensus/raft/transfer.rs";
 const FAULTS: &str = "sim/src/core/faults.rs";
 
 /// Creates a mutant. The simulation must find the bug within `budget` runs. Each patch consists of a file's path, the

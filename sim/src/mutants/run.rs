@@ -27,7 +27,7 @@ use crate::core::checkers::PROPERTIES;
 /// Root of the repository.
 pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Directories that are copied: the code to be changed, and the tests that find the bugs.
-const COPIED_DIRECTORIES: [&str; 3] = ["src/raft", "src/store", "sim/src/core"];
+const COPIED_DIRECTORIES: [&str; 3] = ["src/consensus/raft", "src/consensus/store", "sim/src/core"];
 // The three files that turn the copied directories into a crate.
 const MANIFEST: &str = include_str!("Cargo.toml.in");
 const PROBE: &str = include_str!("probe.rs");

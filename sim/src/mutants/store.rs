@@ -3,10 +3,10 @@
 
 use super::Mutant;
 
-const APPLY: &str = "src/store/apply.rs";
-const HISTORY: &str = "src/store/history.rs";
-const OUTCOMES: &str = "src/store/outcomes.rs";
-const VIEW: &str = "src/store/view.rs";
+const APPLY: &str = "src/consensus/store/apply.rs";
+const HISTORY: &str = "src/consensus/store/history.rs";
+const OUTCOMES: &str = "src/consensus/store/outcomes.rs";
+const VIEW: &str = "src/consensus/store/view.rs";
 
 /// All mutants of the store.
 pub const MUTANTS: &[Mutant] = &[

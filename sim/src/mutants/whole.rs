@@ -24,7 +24,7 @@ const MUTANTS: [Mutant; 4] = [
         description: "the controller writes a tenant's NetworkPolicy only during a rollout",
         budget: SEEDS,
         patches: &[(
-            "src/tenant/controller/writing.rs",
+            "src/commands/tenant/controller/writing.rs",
             "for wanted in &objects {",
             r#"for wanted in objects.iter().filter(|it| !(IS_PLANTED && it["kind"] == "NetworkPolicy" && stored.rollout().is_none())) {"#,
         )],
@@ -34,7 +34,7 @@ const MUTANTS: [Mutant; 4] = [
         description: "the objects of a folder that cannot be read count as removed",
         budget: SEEDS,
         patches: &[(
-            "src/apply/parts.rs",
+            "src/kubernetes/apply/parts.rs",
             "if own.is_some() {",
             "if own.is_some() && !IS_PLANTED {",
         )],
@@ -46,12 +46,12 @@ const MUTANTS: [Mutant; 4] = [
         // The leader and the node each wait for the pod, so either guard alone hides the loss of the other.
         patches: &[
             (
-                "src/control/volumes/follow.rs",
+                "src/kubernetes/control/volumes/follow.rs",
                 "if pods_using_claim(cache, self.key).any(|pod| !is_terminated(pod)) {",
                 "if !(IS_PLANTED) && pods_using_claim(cache, self.key).any(|pod| !is_terminated(pod)) {",
             ),
             (
-                "src/actors/volumes/moves.rs",
+                "src/node/volumes/moves.rs",
                 "Ok(true) => POLL_INTERVAL,",
                 "Ok(true) if IS_PLANTED => return true, Ok(true) => POLL_INTERVAL,",
             ),
@@ -62,7 +62,7 @@ const MUTANTS: [Mutant; 4] = [
         description: "a departing machine never uploads the volume that is to follow its pod",
         budget: SEEDS,
         patches: &[(
-            "src/actors/volumes/moves.rs",
+            "src/node/volumes/moves.rs",
             "async fn save(&self, name: &str, move_id: u64) {",
             "async fn save(&self, name: &str, move_id: u64) { if IS_PLANTED { return; }",
         )],

@@ -3,7 +3,7 @@
 //! Equal secrets give equal certificate authorities, byte for byte, so the authorities need not be stored. A cluster
 //! that lost all machines at once gets the same authorities again, and earlier kubeconfigs still work.
 //!
-//! This crate does no I/O: callers pass in the time and fresh random bytes. TLS itself is in `io/tls`.
+//! This crate does no I/O: callers pass in the time and fresh random bytes. TLS itself is in `wire/transport/tls`.
 
 mod authority;
 mod client;

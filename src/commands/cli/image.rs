@@ -1,4 +1,4 @@
-//! `kagero image`. `push` talks to a cluster (`client/push.rs`); the other commands are in [`stored`].
+//! `kagero image`. `push` talks to a cluster (`commands/client/push.rs`); the other commands are in [`stored`].
 
 #[cfg(target_os = "linux")]
 mod stored;

@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn the_sample_parses() {
-        let run = parse_run(include_str!("../../deploy/config.yaml"), &[]).unwrap();
+        let run = parse_run(include_str!("../../../deploy/config.yaml"), &[]).unwrap();
         assert_eq!(run.check(), Ok(()));
     }
 }

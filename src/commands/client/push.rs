@@ -1,4 +1,4 @@
-//! `kagero image push`: sends an image to the cluster through its API. `protocol/push.rs` has the protocol.
+//! `kagero image push`: sends an image to the cluster through its API. `wire/protocol/push.rs` has the protocol.
 
 mod source;
 mod transfer;

@@ -37,7 +37,7 @@ Exit codes: 0 recovered (--dry-run: it could be), 1 refused, declined or failed,
 /// The API path to which recovery requests are sent.
 pub const PATH: &str = "/kagero/v1/recovery";
 /// Timeout of a request. It is long because the node waits some seconds for members that do not answer, and may also
-/// wait for the object store (see the timeouts in `actors/epochs/recovery.rs`).
+/// wait for the object store (see the timeouts in `node/epochs/recovery.rs`).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Arguments of `kagero recover`.

@@ -3,7 +3,7 @@
 //! Credentials belong to a user, a join token or a worker. A worker is a node that joined with a join token and does
 //! not have the cluster's secret. The command writes the name of the user, token or worker into a ConfigMap that every
 //! node watches. The leader then deletes the revoked Nodes, so that their pods are replaced elsewhere
-//! (`control/revoked_nodes.rs`). The revoked machines may still have the Secrets of their pods, and those of the
+//! (`kubernetes/control/revoked_nodes.rs`). The revoked machines may still have the Secrets of their pods, and those of the
 //! Ingresses that they served, so the command lists these Secrets.
 
 mod effect;

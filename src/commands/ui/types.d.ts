@@ -71,7 +71,7 @@ interface Status {
   snapshots?: { store: string; time: string; problem: string };
 }
 
-/** These five are as in `src/records/problems.rs`. */
+/** These five are as in `src/kubernetes/records/problems.rs`. */
 interface Problem {
   id: string;
   object: { kind: string; namespace?: string; name?: string };

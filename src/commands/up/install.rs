@@ -10,7 +10,7 @@ use crate::settings;
 
 pub const INSTALLED_PROGRAM: &str = "/usr/local/bin/kagero";
 const STAGED_PROGRAM: &str = "./kagero";
-const INSTALLER: &str = include_str!("../../deploy/install.sh");
+const INSTALLER: &str = include_str!("../../../deploy/install.sh");
 
 /// `$1` is `--restart` or `--no-start`, `$2` says whether the variables change, `$3` what is being restored, and `$4`
 /// whether the process then needs no restart for its files. The marks come first: from then on, the next run knows that the process may be older than its files.

@@ -14,7 +14,7 @@ use crate::settings::{
 };
 use crate::wishes::Wishes;
 
-pub const UNIT: &str = include_str!("../../deploy/kagero.service");
+pub const UNIT: &str = include_str!("../../../deploy/kagero.service");
 const SEEDS_WANTED: usize = 3;
 /// How often `--backups` saves volumes, unless the cluster has that setting.
 const VOLUME_INTERVAL_DEFAULT: &str = "6h";

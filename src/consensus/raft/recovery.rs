@@ -1,6 +1,6 @@
 //! Recovery after the loss of a majority: whether it may begin, which members survive, and which log wins.
 //!
-//! These are pure functions. The coordinator (`src/actors/epochs/recovery.rs`) asks every node that it knows for a report.
+//! These are pure functions. The coordinator (`src/node/epochs/recovery.rs`) asks every node that it knows for a report.
 //! [`plan_recovery`] makes a plan from the reports, and an operator confirms the plan. Silence never proves that a peer
 //! is dead; only [`Evidence`] does.
 //!

@@ -1,6 +1,6 @@
 //! Limits on the resources that one pod may use on its node. A small pod definition can expand to gigabytes.
 //!
-//! The number of containers, volumes and ports is checked when a pod is written (`resource/validate/pod_counts.rs`).
+//! The number of containers, volumes and ports is checked when a pod is written (`kubernetes/resource/validate/pod_counts.rs`).
 //! The limits here can only be checked on the node, where the pod is rendered: its arguments, variables and files are
 //! computed from its definition.
 

@@ -1,5 +1,5 @@
-//! The types that describe probes and lifecycle hooks ([`Check`]), and their results ([`Verdict`]). `env/probe.rs` and
-//! `actors/machine/worker/checks.rs` run the checks.
+//! The types that describe probes and lifecycle hooks ([`Check`]), and their results ([`Verdict`]). `node/interfaces/probe.rs` and
+//! `node/local_pods/worker/checks.rs` run the checks.
 
 use std::time::Duration;
 

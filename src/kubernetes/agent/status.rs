@@ -178,7 +178,7 @@ impl<'a> StatusBuilder<'a> {
 
     /// The four conditions that the kubelet always sets, plus the conditions for a resize and for an eviction. The
     /// stored pod keeps its conditions of other types. If you add a type here, also add it to `CONDITIONS` in
-    /// `actors/leader/session/guard.rs`.
+    /// `node/leader/session/guard.rs`.
     fn conditions(&self, phase: &str, wall_time: Timestamp) -> Vec<PodCondition> {
         let old = self
             .previous

@@ -52,7 +52,7 @@ const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
 /// The condition that tells a workload which its autoscaler has put to sleep from one that a person has stopped.
 const SCALED_TO_ZERO: &str = "ScaledToZero";
 
-/// The time span that one measurement of CPU usage covers (see `actors/leader/usage.rs`).
+/// The time span that one measurement of CPU usage covers (see `node/leader/usage.rs`).
 const MEASUREMENT_WINDOW: SignedDuration = SignedDuration::from_secs(15);
 
 /// The controller of HorizontalPodAutoscalers.

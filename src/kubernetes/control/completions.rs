@@ -1,5 +1,5 @@
 //! Keeps a container that has done its work from running again when its pod is replaced, as after the loss of its
-//! machine (`resource/cache/endings.rs`).
+//! machine (`kubernetes/resource/cache/endings.rs`).
 //!
 //! The pods' set records such containers with its generation. So they run again once it is scaled, or stopped and started.
 

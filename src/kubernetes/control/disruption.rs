@@ -1,7 +1,7 @@
 //! [`DisruptionBudgets`] computes how many pods of each PodDisruptionBudget may be evicted now.
 //!
 //! The result is `status.disruptionsAllowed`. Each eviction request checks and lowers that number
-//! (`resource/plan/eviction.rs`). A budget does not protect against the failure of a machine.
+//! (`kubernetes/resource/plan/eviction.rs`). A budget does not protect against the failure of a machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

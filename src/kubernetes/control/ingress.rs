@@ -1,7 +1,7 @@
 //! [`Ingresses`] creates the IngressClass `kagero`, and writes the status of each Ingress. The status lists the
 //! addresses of the nodes that serve Ingresses.
 //!
-//! This controller routes no requests. Each node does that itself (`actors/machine/ingress`).
+//! This controller routes no requests. Each node does that itself (`node/local_pods/ingress`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

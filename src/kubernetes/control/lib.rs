@@ -2,7 +2,7 @@
 //! now) → writes`.
 //!
 //! A reconciler is not told what has changed. It reads the cache and returns the writes to make. It is called again
-//! until it returns no writes. `actors/leader/controllers.rs` runs the controllers, and owns the clock and the timers
+//! until it returns no writes. `node/leader/controllers.rs` runs the controllers, and owns the clock and the timers
 //! for retries.
 
 mod addresses;

@@ -1,7 +1,7 @@
 //! [`Fleet`] decides which of the cloud's machines should run. It restarts evicted machines, starts more while pods
 //! wait for capacity, and stops those that are not needed or exceed the budget.
 //!
-//! [`Fleet`] does no I/O: `actors/leader/machines.rs` queries the cloud, carries out the [`Orders`] and reports their
+//! [`Fleet`] does no I/O: `node/leader/machines.rs` queries the cloud, carries out the [`Orders`] and reports their
 //! results. A new leader begins with an empty `Fleet`, so it may repeat a start that the previous leader tried.
 
 mod answers;

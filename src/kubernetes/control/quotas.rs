@@ -1,4 +1,4 @@
-//! [`ResourceQuotas`] counts what the objects of a namespace use. Admission (`resource/plan/admission.rs`) adds the
+//! [`ResourceQuotas`] counts what the objects of a namespace use. Admission (`kubernetes/resource/plan/admission.rs`) adds the
 //! usage of each new object. This controller recounts all objects, which is needed after a deletion and for a new
 //! quota.
 

@@ -1,7 +1,7 @@
 //! Helpers for pods as replicas: how long until a pod is available, which of two pods is deleted first, and how many
 //! pods a percentage means.
 //!
-//! General helpers for pods are in `resource/cache/pods.rs`.
+//! General helpers for pods are in `kubernetes/resource/cache/pods.rs`.
 
 use std::cmp::Ordering;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! state. A worker is revoked if its name or its join token is on the revocation list.
 //!
 //! Deleting a worker's Node ends the worker's connection to the leader, and the worker's pods are replaced on other
-//! nodes. A revoked worker cannot join again (`actors/epochs/membership/workers.rs`).
+//! nodes. A revoked worker cannot join again (`node/epochs/membership/workers.rs`).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};

@@ -123,7 +123,7 @@ fn is_auto_updated(meta: &ObjectMeta) -> bool {
     setting.is_none_or(|setting| setting != "false")
 }
 
-/// The rules of a role, converted to the type that authorization (`resource/rbac.rs`) uses.
+/// The rules of a role, converted to the type that authorization (`kubernetes/resource/rbac.rs`) uses.
 fn stored_rules(role: &ClusterRole) -> Vec<Rule> {
     role.rules.iter().flatten().map(to_rule).collect()
 }

@@ -271,7 +271,7 @@ pub(crate) fn assert_has(text: &str, part: &str) {
 
 #[test]
 fn the_manual_has_each_reason_and_names_tests_that_exist() {
-    let page = include_str!("../../deploy/docs/reference/problems.md");
+    let page = include_str!("../../../deploy/docs/reference/problems.md");
     for reason in Reason::ALL {
         assert_has(page, &format!("`{}`", reason.name()));
     }

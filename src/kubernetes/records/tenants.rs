@@ -1,4 +1,4 @@
-//! The spec and the status of a Tenant. `resource/schema/own.txt` has the same fields.
+//! The spec and the status of a Tenant. `kubernetes/resource/schema/own.txt` has the same fields.
 
 pub mod conditions;
 
@@ -27,7 +27,7 @@ pub struct TenantObject {
     pub status: TenantStatus,
 }
 
-/// What a tenant should be. `http/catalog/own_descriptions.txt` describes the fields.
+/// What a tenant should be. `node/http/catalog/own_descriptions.txt` describes the fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[expect(missing_docs, reason = "`kubectl explain` has them")]

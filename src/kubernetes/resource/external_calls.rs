@@ -1,7 +1,7 @@
 //! The calls that a write makes to external servers: admission webhooks and conversion webhooks.
 //!
 //! The *planner* computes how a write changes the store. It is a pure function, so it cannot call a server. Instead,
-//! the planner returns the HTTP requests that must be sent ([`Question`]s). `actors/api/webhooks.rs` sends the
+//! the planner returns the HTTP requests that must be sent ([`Question`]s). `node/api/webhooks.rs` sends the
 //! questions. Then the write is planned again with the responses ([`Answers`]).
 //!
 //! An answer is valid only for an identical question. If an object has changed meanwhile, the new plan has a different

@@ -3,7 +3,7 @@
 //!
 //! [`Schemas`] assigns each request to a priority level and to a flow. A flow is a group of requests, for example all
 //! requests of one user. A seat is the permission to run one request; [`Seats`] decides whether a request is served
-//! now, waits, or is refused. This module only decides; `http/limits/gate.rs` makes the requests wait.
+//! now, waits, or is refused. This module only decides; `node/http/limits/gate.rs` makes the requests wait.
 
 mod seats;
 #[cfg(test)]

@@ -26,10 +26,10 @@
 //! | custom resources in an OpenAPI document | bytes, defined where they are checked; further resources are left out, and `info.description` says so | `discovery/openapi/parts.rs` |
 //! | all stored objects of a kind that is read while serving other requests: roles, quotas, policies, definitions, classes, APIServices | number and bytes, defined where they are checked | `plan/kind_limits.rs` |
 //! | each list and map of an object | [`ITEMS_MAX`], and for metadata [`OWNERS_MAX`], [`FINALIZERS_MAX`] | `validate.rs` |
-//! | a pod's variables, arguments and files after they are expanded | bytes, defined in `agent/bounds.rs`; the pod does not start | `agent/render/` |
-//! | an image's name | 255 bytes of path and 128 of tag, as registries define; the pod does not start | `image.rs`, `images/format/name.rs` |
-//! | an image's manifest and configuration | bytes and items, defined where they are checked; the pull or push fails | `images/format/manifest.rs`, `actors/keeping/registry/mod.rs` |
-//! | a message from another node | bytes, depth and values, defined where they are checked; the connection is closed | `io/frames.rs`, `io/frames/shape.rs` |
+//! | a pod's variables, arguments and files after they are expanded | bytes, defined in `kubernetes/agent/bounds.rs`; the pod does not start | `kubernetes/agent/render/` |
+//! | an image's name | 255 bytes of path and 128 of tag, as registries define; the pod does not start | `image.rs`, `pods/images/format/name.rs` |
+//! | an image's manifest and configuration | bytes and items, defined where they are checked; the pull or push fails | `pods/images/format/manifest.rs`, `node/distribution/registry/mod.rs` |
+//! | a message from another node | bytes, depth and values, defined where they are checked; the connection is closed | `wire/transport/frames.rs`, `wire/transport/frames/shape.rs` |
 //!
 //! Two things are checked elsewhere: whether an object is valid for its kind, and how much memory and time all requests
 //! together may use. `deploy/docs/reference/limits.md` lists the limits for users.

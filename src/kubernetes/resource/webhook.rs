@@ -2,7 +2,7 @@
 //! Kagero evaluates itself, are in [`policy`].
 //!
 //! This follows Kubernetes' rules for `MutatingWebhookConfiguration` and `ValidatingWebhookConfiguration`.
-//! `plan/webhooks.rs` decides when webhooks run, and `actors/api/webhooks.rs` makes the calls.
+//! `plan/webhooks.rs` decides when webhooks run, and `node/api/webhooks.rs` makes the calls.
 
 pub(crate) mod conditions;
 pub(crate) mod expressions;

@@ -1,7 +1,7 @@
 //! [`Admission`] calls every admission webhook that is registered for a write, and then submits the write.
 //!
 //! Planning a write means computing its changes to the store. Planning also yields the *questions*: the requests that
-//! must be sent to webhooks (`resource/external_calls.rs`). The write is planned again after the webhooks have
+//! must be sent to webhooks (`kubernetes/resource/external_calls.rs`). The write is planned again after the webhooks have
 //! answered, so no lock is held and no queue is blocked while a webhook is slow. If the object changes in the meantime,
 //! the webhooks are called again with the new object.
 

@@ -2,7 +2,7 @@
 //! *dialler*) relays between the client and the pod's node (the *listener*).
 //!
 //! Both nodes keep reading from their connection even while the client or the pod is slow, because a connection counts
-//! as dead if a node stops reading. Flow control limits how much each node buffers (`protocol/streams.rs`).
+//! as dead if a node stops reading. Flow control limits how much each node buffers (`wire/protocol/streams.rs`).
 
 use std::collections::VecDeque;
 

@@ -194,7 +194,7 @@ impl Webhooks {
     }
 
     /// Parses an answer. If `is_one_object` is true, the answer must meet the same size limits as a client's request
-    /// body. Otherwise the higher limits for lists apply (see `resource/limits.rs`).
+    /// body. Otherwise the higher limits for lists apply (see `kubernetes/resource/limits.rs`).
     async fn parse(&self, text: Bytes, is_one_object: bool) -> io::Result<Value> {
         let bytes = text.len();
         let parse = move || {

@@ -3,7 +3,7 @@
 //! continues in a new *epoch* (generation). If there is an *archive* (an object store with backups), the epoch is
 //! *claimed* (reserved for the winner) there.
 //!
-//! `raft/recovery.rs` makes the recovery safe. Any node may coordinate, and several nodes may coordinate at once. A
+//! `consensus/raft/recovery.rs` makes the recovery safe. Any node may coordinate, and several nodes may coordinate at once. A
 //! coordinator that dies midway leaves nothing to clean up. A member counts as dead if another process answers in its
 //! place, if the cloud's API reports its machine as gone, or if the operator declares it dead. A recovery starts
 //! by itself if it loses nothing (`unaided.rs`), or with `--auto-recover` (`automatic.rs`).

@@ -1,5 +1,5 @@
 //! The image registry on a node's loopback address (`--registry-port`). It supports push and pull, as specified in
-//! <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>. `actors/keeping/registry` stores the images.
+//! <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>. `node/distribution/registry` stores the images.
 //!
 //! A user who can push decides what pods run. There is no password. Instead, only root and the user that runs this
 //! process may connect; both can read the cluster's secret anyway. Listing and deleting images is done with `kubectl`,

@@ -3,7 +3,7 @@
 //!
 //! The interface has only the operations that the cluster needs to store snapshots, volumes and epoch claims. An epoch
 //! is a generation of the cluster, and a claim is an object that gives an epoch to one node
-//! (`actors/epochs/archive/claim.rs`). The caller sets the timeouts. Volumes are streamed, because they may be larger than the
+//! (`node/epochs/archive/claim.rs`). The caller sets the timeouts. Volumes are streamed, because they may be larger than the
 //! memory. All other objects are read and written whole.
 //!
 //! An object is never overwritten, so a delayed writer cannot replace another writer's object. There is one exception:

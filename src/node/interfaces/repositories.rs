@@ -1,7 +1,7 @@
 //! [`Engine`]: copies a volume's folder into a *repository*, and back. A repository is a folder of the object store
 //! with the *versions* of one claim's data.
 //!
-//! The engine moves bytes and decides nothing. `actors/volumes/backup` says which versions are backups, and which stay.
+//! The engine moves bytes and decides nothing. `node/volumes/backup` says which versions are backups, and which stay.
 //! Dropping one of its futures or streams stops the work, and leaves all earlier versions whole.
 
 mod packed;

@@ -285,8 +285,8 @@ mod tests {
     /// -subj SUBJECT | base64 -w0`.
     fn request(subject: &str, usages: &[&str]) -> CertificateSigningRequest {
         let pem = match subject {
-            "/O=dev/O=ops/CN=alice" => include_str!("../../trust/testdata/ed25519.csr"),
-            _ => include_str!("../../trust/testdata/master.csr"),
+            "/O=dev/O=ops/CN=alice" => include_str!("../../base/trust/testdata/ed25519.csr"),
+            _ => include_str!("../../base/trust/testdata/master.csr"),
         };
         let spec = json!({"request": k8s_openapi::ByteString(pem.into()), "signerName": CLIENT_SIGNER, "usages": usages,
             "expirationSeconds": 600});

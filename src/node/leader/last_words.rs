@@ -2,7 +2,7 @@
 //!
 //! It learns of a failure from the pod's status, and reads the log as `kubectl logs` does. So it needs nothing of a node
 //! that workers and earlier releases lack. `collector` decides, `shelf` shares the room, and `reading` asks the node.
-//! `http/streams/logs/kept.rs` serves the words, and `control/lost_pods.rs` lets their pods stay.
+//! `node/http/streams/logs/kept.rs` serves the words, and `kubernetes/control/lost_pods.rs` lets their pods stay.
 
 mod collector;
 mod reading;

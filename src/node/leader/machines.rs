@@ -1,5 +1,5 @@
 //! [`MachineKeeper`] runs on the leader: it asks the cloud which machines exist, and starts and stops them as
-//! `control/machines.rs` decides. It also removes the Nodes of deleted machines, and tracks the monthly cost.
+//! `kubernetes/control/machines.rs` decides. It also removes the Nodes of deleted machines, and tracks the monthly cost.
 //!
 //! The actor also runs on every other Raft member. If there is no leader for a minute, each member starts machines on
 //! its own, because the cloud may have taken away all other members' machines. The member writes Events about these

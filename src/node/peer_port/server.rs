@@ -1,5 +1,5 @@
 //! The server for connections from other nodes. One task per connection checks that the sender may send a frame
-//! (`protocol/roles.rs`), and passes the frame to the actor that handles it.
+//! (`wire/protocol/roles.rs`), and passes the frame to the actor that handles it.
 //!
 //! The connections are on Raft's lane. All but Raft's own form one group of tasks, so Raft does not queue behind them.
 //!

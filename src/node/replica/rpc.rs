@@ -4,7 +4,7 @@
 //! The error says whether a call was certainly not sent (safe to retry on another node) or may have been executed.
 //!
 //! Connections are authenticated with the cluster's secret. A connection is closed when its secret is removed
-//! (`io/tls/recheck.rs`). The unanswered calls on that connection would be lost. So while the secret is being rotated,
+//! (`wire/transport/tls/recheck.rs`). The unanswered calls on that connection would be lost. So while the secret is being rotated,
 //! the client opens a new connection every second and sends new calls there. The old connection stays open until its
 //! calls are answered.
 

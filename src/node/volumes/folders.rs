@@ -1,5 +1,5 @@
 //! Creates, checks and removes the folders of this node's PersistentVolumes, like an external provisioner in
-//! Kubernetes. `control/volumes` decides what the cluster wants, and the node agent mounts the folders into pods.
+//! Kubernetes. `kubernetes/control/volumes` decides what the cluster wants, and the node agent mounts the folders into pods.
 //!
 //! One task follows the state. Another compares it with the disk whenever a volume or a claim has changed:
 //!

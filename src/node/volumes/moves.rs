@@ -1,7 +1,7 @@
 //! Moves a volume: a last backup on its old node, and a restore on its new one. The move's own object in the store names
 //! that backup. Where no backup can serve, it holds the packed folder instead.
 //!
-//! `control/volumes/follow.rs` decides which volumes move. `folders.rs` reads that decision from the cluster's state
+//! `kubernetes/control/volumes/follow.rs` decides which volumes move. `folders.rs` reads that decision from the cluster's state
 //! and calls this module. Each copy is a separate task, because a copy can take minutes. A copy is retried until it
 //! succeeds or the move is cancelled. A move's id is the time at which the move was requested.
 

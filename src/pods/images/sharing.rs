@@ -3,7 +3,7 @@
 //! Before it downloads a blob, a pull waits for its [`Turn`]. It then either receives the blob from a node that has it, or
 //! downloads it and keeps it in the [`BlobCache`] for the others. The registry alone says which digest a name stands for,
 //! and nothing from a neighbour is parsed or unpacked before its digest is checked. If sharing fails in any way, the pull
-//! uses the registry. `actors/keeping/sharing` is the other end of [`Neighbours`].
+//! uses the registry. `node/distribution/sharing` is the other end of [`Neighbours`].
 
 use std::fmt;
 use std::fs::File;

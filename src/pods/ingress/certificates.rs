@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_key_of_an_unsupported_kind_is_not_called_a_mismatch() {
-        let both = include_bytes!("../outbound/testdata/p521.pem");
+        let both = include_bytes!("../../base/http_client/testdata/p521.pem");
         let error = parse_certificate(both, both).unwrap_err();
         assert!(matches!(error, CertificateError::UnsupportedKey), "{error}");
     }

@@ -18,7 +18,7 @@
 //! | `upstream`, `forward` | forwards one request, after external authentication if the route requires it |
 //! | `server` | listens on the ports, and serves the connections |
 //!
-//! This crate does not depend on Kubernetes. `actors/machine/ingress` builds the proxy's [`State`] from Ingress objects. The
+//! This crate does not depend on Kubernetes. `node/local_pods/ingress` builds the proxy's [`State`] from Ingress objects. The
 //! same `State` could also describe HTTPRoutes. Caching, compression, rewriting of responses and HTTP/3 are not
 //! supported.
 

@@ -1,4 +1,4 @@
-//! The connections over which nodes share the blobs of public images (`actors/keeping/sharing`). Each serves one
+//! The connections over which nodes share the blobs of public images (`node/distribution/sharing`). Each serves one
 //! [`BlobRequest`], which is in its hello. The asker closes it.
 
 use bytes::Bytes;

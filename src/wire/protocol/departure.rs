@@ -37,7 +37,7 @@ pub enum Step {
     HandOverLeadership,
     /// The voters change until those that stay are a majority.
     SettleVotes,
-    /// Replacements start on other nodes, and the pods that can move are evicted (`control/notice.rs`).
+    /// Replacements start on other nodes, and the pods that can move are evicted (`kubernetes/control/notice.rs`).
     MovePods,
     /// The node stops the pods that still run. Only this step needs no leader.
     StopPods,

@@ -42,7 +42,7 @@ struct Hello {
     /// Whether the dialling node can read a slowdown ([`Outbox::slow_down`]).
     #[serde(default)]
     slows: bool,
-    /// The connection has the frames of `actors/volumes/backup/remote`, for the node of this name. Release 617c2f7c
+    /// The connection has the frames of `node/volumes/backup/remote`, for the node of this name. Release 617c2f7c
     /// ignores this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     backups_of: Option<String>,
@@ -52,7 +52,7 @@ struct Hello {
     /// The connection is only for this request. Releases up to 0.2.0 ignore this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     blobs: Option<Box<BlobRequest>>,
-    /// Whether the dialling node reads the packed updates of `actors/keeping/follow/packing.rs`.
+    /// Whether the dialling node reads the packed updates of `node/distribution/follow/packing.rs`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unpacks: bool,
     /// Whether the dialling node reads the warnings of [`ToCaller`].

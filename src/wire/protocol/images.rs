@@ -1,4 +1,4 @@
-//! Requests between nodes about images that were pushed to the cluster (`actors/keeping/registry`).
+//! Requests between nodes about images that were pushed to the cluster (`node/distribution/registry`).
 
 use bytes::Bytes;
 use kagero_image_format::Digest;

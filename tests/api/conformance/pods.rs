@@ -40,7 +40,7 @@ async fn a_pod_whose_requests_equal_its_limits_has_guaranteed_qos() {
 }
 
 /// A pod's generation starts at 1. It increases with each change of the spec and with the deletion, but not with a
-/// change of the labels. `src/agent/tests/assignments.rs` tests the `observedGeneration` that a node reports.
+/// change of the labels. `src/kubernetes/agent/tests/assignments.rs` tests the `observedGeneration` that a node reports.
 ///
 /// Conformance: `generation-500-updates`, `generation-on-delete`.
 #[actix::test]

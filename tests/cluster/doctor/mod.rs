@@ -1,4 +1,4 @@
-//! Tests `kagero doctor` on machines with real faults. The cloud's line is tested in `src/cli/doctor/cloud.rs`.
+//! Tests `kagero doctor` on machines with real faults. The cloud's line is tested in `src/commands/cli/doctor/cloud.rs`.
 
 mod machine;
 

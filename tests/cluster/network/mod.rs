@@ -4,7 +4,7 @@
 //! …)` use the API of machine 1. `lab.run_in(pod, …)` runs a script in a pod.
 //!
 //! Many checks share a cluster, because starting a cluster takes most of the time. Faster tests check how the kernel
-//! applies the packet rules (`src/pod_network/tests`), and which rules are generated (`src/actors/machine/services`).
+//! applies the packet rules (`src/pods/pod_network/tests`), and which rules are generated (`src/node/local_pods/services`).
 
 mod families;
 mod figures;

@@ -21,7 +21,7 @@ from with_aws import SESSION, Aws, check_signature, endpoint
 from with_azure import WITHOUT_SDK, Azure
 from with_gcp import Gcp
 
-CLIENTS = Path(__file__).parents[3] / "src/cloud"
+CLIENTS = Path(__file__).parents[3] / "src/wire/cloud"
 
 
 def outcome_of(result: Any) -> Any:

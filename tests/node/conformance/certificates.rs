@@ -1,6 +1,6 @@
 //! Tests pod certificates (`podCertificate`). A [`Renewal`] is the part of a node that creates a pod's key and
 //! certificate request. The test forwards that request to the API, and acts as the signer.
-//! `src/node/tests/pod_certificates.rs` tests pod certificates with complete nodes.
+//! `src/node/assembly/tests/pod_certificates.rs` tests pod certificates with complete nodes.
 
 use std::sync::Arc;
 use std::time::Duration;

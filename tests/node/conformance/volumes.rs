@@ -195,7 +195,7 @@ async fn configmap_volume_binary() {
     });
 }
 
-/// An `image` volume contains the image's files. `src/agent/testscripts/images` tests that the agent pulls the image
+/// An `image` volume contains the image's files. `src/kubernetes/agent/testscripts/images` tests that the agent pulls the image
 /// first.
 #[actix::test]
 async fn image_volume() {

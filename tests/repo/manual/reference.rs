@@ -288,7 +288,7 @@ fn limits_table(source: &str) -> String {
 
 #[test]
 fn the_reference_lists_the_limits_of_requests() {
-    let table = limits_table(&fs::read_to_string("src/resource/limits.rs").unwrap());
+    let table = limits_table(&fs::read_to_string("src/kubernetes/resource/limits.rs").unwrap());
     let compiled = kagero::resource::limits::HEAD_BYTES_MAX;
     let row = format!("| `HEAD_BYTES_MAX` | {compiled} |");
     assert!(table.contains(&row), "{table}");

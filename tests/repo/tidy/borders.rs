@@ -55,7 +55,7 @@ fn the_commands_depend_on_nothing_of_a_node() {
 fn a_change_in_the_leader_rebuilds_a_small_part_of_the_product() {
     let rebuilt = folders_in_tree(&["--invert=kagero-leader".to_owned()]);
     assert!(
-        rebuilt.contains("") && rebuilt.contains("src/node"),
+        rebuilt.contains("") && rebuilt.contains("src/node/assembly"),
         "{rebuilt:?}"
     );
     let mut lines = 0;

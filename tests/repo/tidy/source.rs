@@ -253,12 +253,12 @@ mod tests {
     #[test]
     fn items_under_cfg_test_are_recognised() {
         let text = "fn a() {}\n#[cfg(test)]\nmod tests { fn b() { 1 } }\nfn c() {}\n#[cfg(test)]\nmod checks;\n";
-        let source = Source::new("src/raft/log.rs", text, false);
+        let source = Source::new("src/consensus/raft/log.rs", text, false);
         let at = |word: &str| source.word_offsets(word).next().unwrap();
         assert!(!source.in_test(at("a")));
         assert!(source.in_test(at("b")));
         assert!(!source.in_test(at("c")));
-        assert_eq!(source.test_modules(), ["src/raft/log/checks"]);
+        assert_eq!(source.test_modules(), ["src/consensus/raft/log/checks"]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Commands wait only through `src/client/wait.rs`, so that all have the same limit, messages and failures.
+//! Commands wait only through `src/commands/client/wait.rs`, so that all have the same limit, messages and failures.
 
 use super::borders::COMMANDS;
 use super::source::Source;
@@ -73,9 +73,9 @@ pub(super) fn commands_share_one_wait(source: &Source) -> Violations {
 fn a_pause_in_a_command_is_found() {
     let text = "async fn a() { tokio::time::sleep(A).await }";
     let count = |path| commands_share_one_wait(&Source::new(path, text, false)).len();
-    assert_eq!(count("src/up/a.rs"), 1);
-    assert_eq!(count("src/client/wait.rs"), 0);
-    assert_eq!(count("src/node/a.rs"), 0);
+    assert_eq!(count("src/commands/up/a.rs"), 1);
+    assert_eq!(count("src/commands/client/wait.rs"), 0);
+    assert_eq!(count("src/node/assembly/a.rs"), 0);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use kagero_raft::{Configuration, Index, PeerId, Role};
 use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;
 
-/// How long a peer must have been a member before its promotion; the same as `CAUGHT_UP_DELAY` in `src/raft/progress.rs`.
+/// How long a peer must have been a member before its promotion; the same as `CAUGHT_UP_DELAY` in `src/consensus/raft/progress.rs`.
 /// Runs that follow the membership plan have no clock faults, so the simulation's time can be compared with this delay.
 const PROMOTION_DELAY: Duration = Duration::from_secs(1);
 

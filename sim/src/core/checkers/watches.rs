@@ -11,7 +11,7 @@ use super::state_machine::{HISTORY_BOUNDS, event_equals_change};
 use crate::core::peer::StateMachine;
 
 /// Size of an event without its key and previous value: the `Event` struct and the headers of three allocations, at 32
-/// bytes each. `store/history.rs` has the same constant. The checker has its own copy, so that it notices if the store
+/// bytes each. `consensus/store/history.rs` has the same constant. The checker has its own copy, so that it notices if the store
 /// counts too many bytes and therefore drops events too early.
 const EVENT_OVERHEAD_BYTES: usize = size_of::<Event>() + 3 * 32;
 

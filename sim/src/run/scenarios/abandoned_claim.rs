@@ -5,7 +5,7 @@
 //! dies.
 //!
 //! The seed node must join the running cluster. That cluster must ignore the claim and keep saving snapshots. Every run
-//! checks that no acknowledged write is lost. `src/node/tests/claims.rs` tests what an operator can do with such a
+//! checks that no acknowledged write is lost. `src/node/assembly/tests/claims.rs` tests what an operator can do with such a
 //! claim.
 
 use std::time::Duration;

@@ -34,7 +34,7 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 /// The longest stall. That of most lanes outlasts every lease and every node's grace. The lane `node` itself stops the
-/// pods whose lease has ended, so their uniqueness assumes that it runs (`protocol/lease.rs`).
+/// pods whose lease has ended, so their uniqueness assumes that it runs (`wire/protocol/lease.rs`).
 fn stall_ms_max(lane: Lane) -> u64 {
     if lane == Lane::Node { 8_000 } else { 40_000 }
 }

@@ -111,7 +111,7 @@ export function embedded(text = "null") {
 /** @type {(status: Json, type: string) => Json} */
 const condition = (status, type) => status?.conditions?.find((/** @type {Json} */ each) => each.type === type);
 
-/** The containers that stay ended, as in `resource/cache/endings.rs`. @type {(metadata: Json, status: Json) => {code: number, isComplete: boolean}[]} */
+/** The containers that stay ended, as in `kubernetes/resource/cache/endings.rs`. @type {(metadata: Json, status: Json) => {code: number, isComplete: boolean}[]} */
 function readEndings({ annotations }, status) {
   const { reason, message = "" } = condition(status, "ContainersReady") ?? {};
   const names = reason === "ContainersEnded" ? message.split(" ") : [];

@@ -1,4 +1,4 @@
-//! Runs `src/raft/testscripts/*`: commands for a small cluster, each followed by its output.
+//! Runs `src/consensus/raft/testscripts/*`: commands for a small cluster, each followed by its output.
 //!
 //! `UPDATE_GOLDENFILES=1 cargo nextest run raft::testing::scripts` replaces the expected output with the actual output.
 //! Review the changes before you commit them. These are the commands; numbers such as `1` name peers:

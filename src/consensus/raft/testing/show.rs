@@ -1,4 +1,4 @@
-//! Formats events and a peer's status for test scripts. `raft/show.rs` formats messages, entries and configurations.
+//! Formats events and a peer's status for test scripts. `consensus/raft/show.rs` formats messages, entries and configurations.
 
 use super::cluster::{Cluster, Event};
 use crate::Rejected;

@@ -1,6 +1,6 @@
 //! Says where a kubelet would have the pods' volumes, and which containers look for them there, as backup agents do.
 //!
-//! `env/volumes/kubelet_folder.rs` makes the links.
+//! `node/interfaces/volumes/kubelet_folder.rs` makes the links.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

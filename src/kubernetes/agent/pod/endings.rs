@@ -1,4 +1,4 @@
-//! Lets a container stay ended in a pod that lives on (`resource/cache/endings.rs`).
+//! Lets a container stay ended in a pod that lives on (`kubernetes/resource/cache/endings.rs`).
 //!
 //! Only the container's own exit counts. What its node, its machine or a fence has ended starts again, and so does any
 //! doubtful case. The pod's status carries the verdict to the node's next process.

@@ -3,10 +3,10 @@
 //! A unique pod runs only while this node holds a *lease*, a permission from the leader that expires. The pod is killed
 //! when the lease ends. The pod starts only if no other node can still be running it.
 //!
-//! `protocol/lease.rs` decides how long a lease lasts and how it is renewed. In this file, a lease is only an
+//! `wire/protocol/lease.rs` decides how long a lease lasts and how it is renewed. In this file, a lease is only an
 //! end time on the agent's clock. A pod that is not unique needs no lease.
 //!
-//! Neither does a *tied* pod (`control/node_lifecycle/ties.rs`). Its lease is still renewed, and counts again if a leader
+//! Neither does a *tied* pod (`kubernetes/control/node_lifecycle/ties.rs`). Its lease is still renewed, and counts again if a leader
 //! does not know of the tie, or if the node goes back to an earlier release. A pod that *may run twice* is not unique here.
 //!
 //! A pod can begin to need a lease while it runs: a StatefulSet adopts it, it loses its tie, or it may no longer run

@@ -1,5 +1,5 @@
-//! Reads the arguments of a command in one of the agent's test scripts. The scripts are in `src/agent/testscripts/`,
-//! and `src/agent/tests.rs` runs them.
+//! Reads the arguments of a command in one of the agent's test scripts. The scripts are in `src/kubernetes/agent/testscripts/`,
+//! and `src/kubernetes/agent/tests.rs` runs them.
 
 use std::error::Error;
 

@@ -1,5 +1,5 @@
 //! [`Addresses`] gives the API, LoadBalancers and Ingresses addresses of their own, and names the nodes that may hold
-//! each. It does not choose the holder, but records whom those nodes have elected (`actors/machine/addresses`).
+//! each. It does not choose the holder, but records whom those nodes have elected (`node/local_pods/addresses`).
 
 mod allocation;
 mod hosts;

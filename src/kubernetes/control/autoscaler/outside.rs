@@ -1,5 +1,5 @@
 //! Metrics of the types Pods, Object and External. Extension API servers outside of Kagero provide these metrics, and
-//! the leader reads them from those servers (`actors/leader/outside_metrics.rs`).
+//! the leader reads them from those servers (`node/leader/outside_metrics.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@
 //! `Parallel`.
 //!
 //! Each pod is a *unique* pod, which may run on only one machine at a time. A deleted pod stays in the API until no
-//! machine can run it any more (`actors/leader/dispatcher/unique.rs`). So this controller can safely create the
+//! machine can run it any more (`node/leader/dispatcher/unique.rs`). So this controller can safely create the
 //! replacement as soon as the pod's name is free.
 
 mod claims;

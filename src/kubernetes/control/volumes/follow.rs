@@ -8,11 +8,11 @@
 //! |---|---|---|
 //! | the last pod that uses the volume has ended | `node_lifecycle/notice.rs`, or `kubectl drain`, which `drained.rs` keeps waiting | |
 //! | no pod may use the volume | this file | `Leaving` |
-//! | the volume's folder is in the object store | the old node (`actors/volumes/moves.rs`) | `Saved` |
+//! | the volume's folder is in the object store | the old node (`node/volumes/moves.rs`) | `Saved` |
 //! | the saved copy is the only valid copy | this file | `HandedOver` |
 //! | the volume is deleted, and the claim waits for a node | this file | `Arriving` |
 //! | the claim has a new volume with the same data | the new node | the same, and `awaits-snapshot` on the volume |
-//! | a snapshot in the object store has the new volume | `actors/epochs/archive/snapshots.rs` | no `awaits-snapshot` |
+//! | a snapshot in the object store has the new volume | `node/epochs/archive/snapshots.rs` | no `awaits-snapshot` |
 //! | the claim is bound, and the move is complete | this file | `Settled` |
 //!
 //! If the folder is not saved in time, or the node is uncordoned first, the volume stays on its node.

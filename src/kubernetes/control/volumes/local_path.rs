@@ -82,7 +82,7 @@ pub fn saved_object_name(folder: &str, claim_uid: &str, move_id: u64) -> String 
     format!("{folder}{claim_uid}/{move_id}")
 }
 
-/// The name of the object in `folder` that says which copy of a move was used (`actors/volumes/folders/owner.rs`).
+/// The name of the object in `folder` that says which copy of a move was used (`node/volumes/folders/owner.rs`).
 pub fn owner_object_name(folder: &str, claim_uid: &str, move_id: u64) -> String {
     saved_object_name(folder, claim_uid, move_id) + OWNER_SUFFIX
 }

@@ -5,7 +5,7 @@
 //! Kubernetes' volume controller and volume protection.
 //!
 //! A volume of the StorageClass `local-path` is a folder on one node. That node creates and removes the folder
-//! (`actors/volumes/folders.rs`). The module [`local_path`] builds the API requests that the node sends.
+//! (`node/volumes/folders.rs`). The module [`local_path`] builds the API requests that the node sends.
 
 mod attach;
 #[cfg(test)]

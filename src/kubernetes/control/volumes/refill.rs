@@ -2,7 +2,7 @@
 //!
 //! | step | done by | resulting [`Phase`] |
 //! |---|---|---|
-//! | if the volume's folder lives, its node fills the next one first | `actors/volumes/folders/fill_ahead.rs` | `FillingAhead` |
+//! | if the volume's folder lives, its node fills the next one first | `node/volumes/folders/fill_ahead.rs` | `FillingAhead` |
 //! | the backup, or an empty folder, is chosen | `kagero backup restore`, `restore_order.rs` or `failover.rs` | `GivenUp` |
 //! | the next folder has a generation above all others, and a [`Loss`] is noted | this file | `Vacating` |
 //! | no pod uses the claim, and its volume is deleted | this file | `Refilling` |

@@ -3,7 +3,7 @@
 //!
 //! A kind is identified by its store prefix, `<plural>[.<group>]`, for example `pods` or `jobs.batch`.
 //!
-//! `plan/admission.rs` adds to a quota's usage when an object is written. The quota controller (`control/quotas.rs`)
+//! `plan/admission.rs` adds to a quota's usage when an object is written. The quota controller (`kubernetes/control/quotas.rs`)
 //! subtracts the usage of objects that are gone.
 
 use std::collections::{BTreeMap, BTreeSet};

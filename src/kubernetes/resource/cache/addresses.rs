@@ -3,10 +3,10 @@
 //! | record | where | written by |
 //! |---|---|---|
 //! | [`Offer`] | an annotation of each Node that has the settings | that node |
-//! | the [`Settings`] in force | the Lease [`settings_key`] | `control/addresses` |
-//! | [`Assignment`] | a Lease for each address | `control/addresses` |
+//! | the [`Settings`] in force | the Lease [`settings_key`] | `kubernetes/control/addresses` |
+//! | [`Assignment`] | a Lease for each address | `kubernetes/control/addresses` |
 //!
-//! The candidates of an address elect its holder on their own network (`actors/machine/addresses`), so that needs no leader.
+//! The candidates of an address elect its holder on their own network (`node/local_pods/addresses`), so that needs no leader.
 
 mod span;
 

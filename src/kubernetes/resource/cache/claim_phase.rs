@@ -1,7 +1,7 @@
 //! [`Phase`]: where a PersistentVolumeClaim ("claim") stands between two folders. [`Phase::of`] reads it from the
 //! annotations of the claim and its volume, and [`Phase::entry`] writes it.
 //!
-//! | way to another folder | its phases | steps in `control/volumes` |
+//! | way to another folder | its phases | steps in `kubernetes/control/volumes` |
 //! |---|---|---|
 //! | a move | `Leaving`, `Saved`, `HandedOver`, `Arriving` | `follow.rs` |
 //! | a backup, or an empty start | `FillingAhead`, `GivenUp`, `Vacating`, `Refilling` | `refill.rs` |

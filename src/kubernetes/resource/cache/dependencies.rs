@@ -1,4 +1,4 @@
-//! The Services for Compose's `depends_on`. `compose/translate/order.rs` makes them, and `control/dependencies.rs` keeps
+//! The Services for Compose's `depends_on`. `commands/compose/translate/order.rs` makes them, and `kubernetes/control/dependencies.rs` keeps
 //! their selectors current.
 
 /// The label with a hash of the template, on the pods of a Compose service.

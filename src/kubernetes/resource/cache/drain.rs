@@ -1,6 +1,6 @@
 //! A pod that ends on a drained node stays until its volumes are saved, because `kubectl drain` waits only for pods.
 //!
-//! `plan/drain.rs` holds such a pod when its node reports it gone. `control/volumes/drained.rs` lets it go.
+//! `plan/drain.rs` holds such a pod when its node reports it gone. `kubernetes/control/volumes/drained.rs` lets it go.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 

@@ -2,9 +2,9 @@
 //!
 //! | what | who writes it | who reads it |
 //! |---|---|---|
-//! | [`RESTART`] on the pod | the client | the node (`agent/pod/endings.rs`) |
+//! | [`RESTART`] on the pod | the client | the node (`kubernetes/agent/pod/endings.rs`) |
 //! | [`ENDED`] in the pod's status | the node | everybody |
-//! | [`COMPLETED`] on a ReplicaSet and its next pods | `control/completions.rs` | their nodes |
+//! | [`COMPLETED`] on a ReplicaSet and its next pods | `kubernetes/control/completions.rs` | their nodes |
 //!
 //! A node of c41cf81e restarts such containers, and never reports [`ENDED`].
 

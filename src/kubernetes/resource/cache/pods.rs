@@ -63,7 +63,7 @@ pub fn is_unique(pod: &Pod) -> bool {
     controller.is_some_and(|owner| manages_unique_pods(&owner.api_version, &owner.kind))
 }
 
-/// Annotation of a unique pod that needs no lease (`control/node_lifecycle/ties.rs`). The value is the pod's UID, so that
+/// Annotation of a unique pod that needs no lease (`kubernetes/control/node_lifecycle/ties.rs`). The value is the pod's UID, so that
 /// a copy of the pod is not tied.
 pub const TIED: &str = "kagero.dev/tied";
 

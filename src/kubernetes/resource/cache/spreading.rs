@@ -1,8 +1,8 @@
 //! Replicas that had to share a machine are *spread* again. This module has the words and rules that three parts share:
 //!
-//! 1. The scheduler finds a pod that is worth a move, and gives it a [`Move`] (`schedule/spreading.rs`).
-//! 2. The ReplicaSet controller starts its replacement, and then evicts it (`control/replica_set/moving.rs`).
-//! 3. The list of problems names the workloads that are still on one machine (`problems/checks/spreading.rs`).
+//! 1. The scheduler finds a pod that is worth a move, and gives it a [`Move`] (`kubernetes/schedule/spreading.rs`).
+//! 2. The ReplicaSet controller starts its replacement, and then evicts it (`kubernetes/control/replica_set/moving.rs`).
+//! 3. The list of problems names the workloads that are still on one machine (`kubernetes/problems/checks/spreading.rs`).
 
 use std::collections::BTreeSet;
 

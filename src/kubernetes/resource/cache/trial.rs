@@ -1,6 +1,6 @@
 //! When a new pod is good. A pod without a probe is ready until it crashes, so it must first have been ready for a while.
 //!
-//! The controllers measure that time (`control/trial.rs`). `kagero compose` reads their [`Verdict`].
+//! The controllers measure that time (`kubernetes/control/trial.rs`). `kagero compose` reads their [`Verdict`].
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! [`Extension`]: an API group and version that an APIService delegates to another API server. This file also builds
 //! the discovery entries of extensions.
 //!
-//! `http/extension.rs` forwards requests to that server, and fetches its list of resources.
+//! `node/http/extension.rs` forwards requests to that server, and fetches its list of resources.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

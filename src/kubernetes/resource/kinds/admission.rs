@@ -1,4 +1,4 @@
-//! The API definitions of LimitRanges and ResourceQuotas. Their effect on other objects is in `resource/admission`.
+//! The API definitions of LimitRanges and ResourceQuotas. Their effect on other objects is in `kubernetes/resource/admission`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};

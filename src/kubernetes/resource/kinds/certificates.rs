@@ -1,4 +1,4 @@
-//! The API definitions of `certificates.k8s.io`. `actors/leader/certificates.rs` signs client certificates for the API's
+//! The API definitions of `certificates.k8s.io`. `node/leader/certificates.rs` signs client certificates for the API's
 //! users. Requests that name any other signer need an external controller.
 
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
 //! The API definition of APIServices. An APIService delegates an API group and version to another server;
-//! `http/extension.rs` forwards the requests.
+//! `node/http/extension.rs` forwards the requests.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
 //! The API definitions of FlowSchemas and PriorityLevelConfigurations, and the default objects of these two kinds.
-//! `resource/flow.rs` applies the objects to requests.
+//! `kubernetes/resource/flow.rs` applies the objects to requests.
 
 use serde_json::{Value, json};
 

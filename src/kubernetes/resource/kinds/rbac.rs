@@ -1,5 +1,5 @@
 //! The API definitions of RBAC: roles and their bindings. The code that authorizes requests with these objects is in
-//! `resource/rbac.rs`.
+//! `kubernetes/resource/rbac.rs`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};

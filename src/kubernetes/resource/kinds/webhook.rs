@@ -1,4 +1,4 @@
-//! The API definitions of admission webhook configurations. The code that runs webhooks is in `resource/webhook.rs` and
+//! The API definitions of admission webhook configurations. The code that runs webhooks is in `kubernetes/resource/webhook.rs` and
 //! `plan/webhooks.rs`.
 
 use jiff::Timestamp;

@@ -1,4 +1,4 @@
-//! Plans server-side apply requests. The rules for merging and field ownership are in `resource/apply`.
+//! Plans server-side apply requests. The rules for merging and field ownership are in `kubernetes/resource/apply`.
 
 use serde_json::Value;
 

@@ -1,5 +1,5 @@
 //! The pod subresource `resize`. It changes the CPU and memory of running containers, and of the whole pod. The node
-//! then applies the new limits (`agent/pod/resize.rs`).
+//! then applies the new limits (`kubernetes/agent/pod/resize.rs`).
 
 use serde_json::Value;
 

@@ -5,7 +5,7 @@
 //! calls, and then plans the request again with the answers.
 //!
 //! Webhooks see the writes of every client, and the writes that controllers make for users
-//! (`actors/leader/controllers/writing.rs`). They do not see Kagero's internal writes, such as the status of pods and
+//! (`node/leader/controllers/writing.rs`). They do not see Kagero's internal writes, such as the status of pods and
 //! nodes. Otherwise a webhook that hangs could block the status updates of all pods.
 
 use std::cell::Cell;

@@ -8,7 +8,7 @@ Reads two published sources, which it does not install itself:
                                          github.com/kubernetes: pointers, protobuf tags, and what the encoder omits
 
   generate.py <unpacked wheel> <folder> > table.txt
-  generate.py --descriptions <unpacked wheel> <folder> > ../../http/catalog/descriptions.zz
+  generate.py --descriptions <unpacked wheel> <folder> > ../../../node/http/catalog/descriptions.zz
 
 Descriptions are apart and compressed, because they are nine tenths of the input and only `kubectl explain` needs them.
 Deliberately absent: alpha and beta versions.
@@ -61,7 +61,7 @@ kube-aggregator.pkg.apis.apiregistration.v1: APIService
 
 # Types that are values of their own, not objects with fields.
 VALUES = {
-    # A schema may contain itself and any value. `resource/custom/keywords.rs` describes it.
+    # A schema may contain itself and any value. `kubernetes/resource/custom/keywords.rs` describes it.
     "apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps": "raw",
     "apimachinery.pkg.api.resource.Quantity": "quantity",
     "apimachinery.pkg.apis.meta.v1.FieldsV1": "fields",

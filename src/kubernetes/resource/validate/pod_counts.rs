@@ -1,7 +1,7 @@
 //! Limits on the number of containers, volumes and ports in one pod.
 //!
 //! Kubernetes has no such limits. In Kagero, a node also runs the control plane, and one huge pod must not slow the
-//! control plane down. `agent/bounds.rs` limits the size of a pod's strings on the node.
+//! control plane down. `kubernetes/agent/bounds.rs` limits the size of a pod's strings on the node.
 
 use std::collections::BTreeSet;
 use std::fmt::Arguments;

@@ -1,5 +1,5 @@
 //! [`PrefixLocks`]: makes the writes of some kinds run one at a time on this node. These kinds have a limit that
-//! applies to all their objects together (`resource/plan/kind_limits.rs`). A kind is identified by the prefix of its
+//! applies to all their objects together (`kubernetes/resource/plan/kind_limits.rs`). A kind is identified by the prefix of its
 //! store keys.
 //!
 //! Each write is checked against the limit on a copy of the state, and its transaction cannot require that no other

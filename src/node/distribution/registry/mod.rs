@@ -1,5 +1,5 @@
 //! [`Registry`] stores images that are pushed to one node, so that all nodes can pull them. Module `receive` takes
-//! `kagero image push`. `http/registry.rs` serves container runtimes and `docker push` (`--registry-port`).
+//! `kagero image push`. `node/http/registry.rs` serves container runtimes and `docker push` (`--registry-port`).
 //!
 //! Image names are in the cluster's state (module `image_service`). Blobs are on the disk of the node that received the
 //! push, and the voters copy the blobs (module `upkeep`). A push completes when a second node has a copy. Other nodes

@@ -1,4 +1,4 @@
-//! The member's side of `kagero image push` (`protocol/push.rs`). The API has authorized the client for the namespace.
+//! The member's side of `kagero image push` (`wire/protocol/push.rs`). The API has authorized the client for the namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

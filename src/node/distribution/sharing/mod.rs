@@ -2,7 +2,7 @@
 //!
 //! The leader's `tracker` knows which nodes hold which blobs. It gives a node that wants a blob either a holder, or the turn
 //! to download the blob while the others wait. It lives in memory: the holders tell each new leader what they have.
-//! [`BlobServer`] answers other nodes, and [`BlobClient`] asks them for this node's pulls (`images/sharing.rs`).
+//! [`BlobServer`] answers other nodes, and [`BlobClient`] asks them for this node's pulls (`pods/images/sharing.rs`).
 //!
 //! Members read from any holder. Workers accept only members' connections, so they read through the leader. A holder need
 //! not be trusted, because each reader checks the digest.

@@ -1,7 +1,7 @@
 //! [`Snapshots`] runs on the leader, and periodically saves the cluster's state to the archive (an object store) if the
 //! state has changed in a way that counts (`disk/changes.rs`): Leases, Events and the status of built-in kinds are saved
 //! only with other changes, or on request. A change of a PersistentVolume is saved at once, because it says where data is.
-//! A volume that has moved may be used only after that (`control/volumes/follow.rs`).
+//! A volume that has moved may be used only after that (`kubernetes/control/volumes/follow.rs`).
 //!
 //! Taking a snapshot is O(1). The snapshot is encoded in pieces, so that the lane is not blocked, and a
 //! separate task uploads it. One save runs at a time, so at most one encoded state is in memory.

@@ -1,11 +1,11 @@
 //! Removes saved volumes from the archive (the cluster's object store) once they are no longer needed.
 //!
 //! To move a volume between nodes, one node uploads it to the archive and the other downloads it
-//! (`actors/volumes/moves.rs`). The uploaded copy is called a *saved volume*. Only the leader removes saved volumes,
+//! (`node/volumes/moves.rs`). The uploaded copy is called a *saved volume*. Only the leader removes saved volumes,
 //! because only the leader knows for sure whether a PersistentVolumeClaim still needs one. In this file, "claim" always
 //! means a PersistentVolumeClaim.
 //!
-//! Each claim's newest *owner object* (`actors/volumes/folders/owner.rs`) stays for good: it is tiny, and a state of any
+//! Each claim's newest *owner object* (`node/volumes/folders/owner.rs`) stays for good: it is tiny, and a state of any
 //! age may be restored.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Tests of which changes need a copy. `node/tests/reboots.rs` tests the files, with whole nodes.
+//! Tests of which changes need a copy. `node/assembly/tests/reboots.rs` tests the files, with whole nodes.
 
 use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
 use serde_json::{Value, json};

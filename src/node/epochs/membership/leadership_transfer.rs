@@ -1,7 +1,7 @@
 //! Chooses the voter to which a leader transfers leadership when the leader's node shuts down. Also limits how often
 //! the leader tries a transfer.
 //!
-//! `membership/voters.rs` asks for the transfer; the Raft core performs it (`raft/transfer.rs`).
+//! `membership/voters.rs` asks for the transfer; the Raft core performs it (`consensus/raft/transfer.rs`).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

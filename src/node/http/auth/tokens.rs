@@ -1,7 +1,7 @@
 //! Issues ServiceAccount tokens (`kubectl create token`), checks tokens for other programs (`TokenReview`), and
 //! publishes the public keys that verify tokens.
 //!
-//! A token is a JSON Web Token. Its claims are its signed fields, which `resource/account_token.rs` chooses. The
+//! A token is a JSON Web Token. Its claims are its signed fields, which `kubernetes/resource/account_token.rs` chooses. The
 //! signing key is derived from the cluster's secret.
 
 use std::rc::Rc;

@@ -1,6 +1,6 @@
 //! Kubernetes' descriptions of the fields of built-in kinds, for `kubectl explain`.
 //!
-//! `resource/schema/generate.py --descriptions` writes the descriptions to a compressed text file. The file is unpacked
+//! `kubernetes/resource/schema/generate.py --descriptions` writes the descriptions to a compressed text file. The file is unpacked
 //! whenever an OpenAPI document is built, which happens once for each group and version.
 
 use std::io::Read;

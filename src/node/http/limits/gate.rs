@@ -1,7 +1,7 @@
 //! [`Gate`]: where requests wait until they may run, or are refused with 429.
 //!
 //! A request first waits behind the other requests of its own flow (its user), and then for a seat of its level in API
-//! Priority and Fairness (`resource/flow`). Administrators skip the second step, so they can repair a bad configuration.
+//! Priority and Fairness (`kubernetes/resource/flow`). Administrators skip the second step, so they can repair a bad configuration.
 //! [`Heavy`] work has a few seats of its own instead.
 //!
 //! A request holds a seat only while the cluster works on the request. It takes the seat once its body has arrived and

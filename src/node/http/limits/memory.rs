@@ -1,4 +1,4 @@
-//! [`MemoryBudget`]: says what the parts of a request take, and reserves that with the accountant (`io/memory.rs`).
+//! [`MemoryBudget`]: says what the parts of a request take, and reserves that with the accountant (`wire/transport/memory.rs`).
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -22,7 +22,7 @@ use crate::limits::gate::{Heavy, Pass};
 /// The most objects in one request to the webhook.
 const BATCH_OBJECTS_MAX: usize = 500;
 /// A batch is sent to the webhook once its objects have this many bytes. This keeps the webhook's answer below the
-/// limit on the number of JSON values (`LIST_VALUES_MAX` in `resource/limits.rs`), because each JSON value takes at
+/// limit on the number of JSON values (`LIST_VALUES_MAX` in `kubernetes/resource/limits.rs`), because each JSON value takes at
 /// least two bytes.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 

@@ -1,5 +1,5 @@
 //! `/kagero/v1/images`: the route behind `kagero image push`. It authorizes the client, and passes its connection to
-//! `actors/keeping/registry`. `/kagero/v1/images/program` stores the node's own program instead.
+//! `node/distribution/registry`. `/kagero/v1/images/program` stores the node's own program instead.
 //!
 //! Whoever may create pods in a namespace already chooses what runs there, and so may push images for it.
 

@@ -1,5 +1,5 @@
 //! [`FolderDisk`]: the file operations on the folders of PersistentVolumes. It makes no decisions, so that the
-//! simulation can replace it and still run all of them (`actors/volumes/folders.rs`).
+//! simulation can replace it and still run all of them (`node/volumes/folders.rs`).
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

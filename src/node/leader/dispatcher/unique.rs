@@ -1,7 +1,7 @@
 //! The leader's handling of unique pods, which must never run on two machines at once. A node may run such pods only
 //! while it holds a *lease*. The leader polls each node regularly, and the dispatcher acknowledges the node's reply by
 //! granting a lease. The dispatcher also prevents controllers from deleting a unique pod while the pod's node may still
-//! be running it (`protocol/lease.rs`).
+//! be running it (`wire/protocol/lease.rs`).
 //!
 //! Controllers send their forced deletions through the dispatcher. It rejects the forced deletion of a unique pod until the
 //! node's lease has expired. After that, the forced deletion is allowed, and is called a *release*. A client's deletion

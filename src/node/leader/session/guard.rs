@@ -30,7 +30,7 @@ const TEXT_CHARS_MAX: usize = 1_024;
 const ADDRESSES_MAX: usize = 4;
 /// The maximum number of containers per pod (regular, init and ephemeral) whose usage or status is kept.
 const CONTAINERS_MAX: usize = 768;
-/// The pod conditions that `agent/status.rs` writes. A worker may not report other conditions, because those belong to
+/// The pod conditions that `kubernetes/agent/status.rs` writes. A worker may not report other conditions, because those belong to
 /// controllers and would accumulate in the pod's status.
 const CONDITIONS: [&str; 7] = [
     "ContainersReady",

@@ -1,4 +1,4 @@
-//! Runs this program in a helper container that shares the host's PID and network namespaces. `cli/helper.rs` uses the
+//! Runs this program in a helper container that shares the host's PID and network namespaces. `commands/cli/helper.rs` uses the
 //! helper to set up the pods' network for a user who is not root but may use Docker.
 
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigCgroupnsModeEnum};

@@ -19,7 +19,7 @@ pub(super) fn root_cgroup() -> String {
 /// time that the system leaves idle.
 const CPU_SHARES: u64 = 1_024;
 /// The memory that is reserved for the system, in bytes. It is twice the amount of free memory below which the node
-/// evicts pods (`agent/machine_resources.rs`). With a much larger reserve, free memory would never fall that low. The
+/// evicts pods (`kubernetes/agent/machine_resources.rs`). With a much larger reserve, free memory would never fall that low. The
 /// kernel would then always kill pods before the node could evict them.
 const MEMORY_RESERVE_BYTES: u64 = 200 << 20;
 /// The memory reserve is at most the machine's memory divided by this number. This matters only on small machines.

@@ -2,7 +2,7 @@
 //!
 //! The files are `pods/<uid>/sandbox.json` and `pods/<uid>/containers/<name>.<attempt>/{state,env,exit}.json`. A
 //! container's log is in the same directory as its state. Reads and writes block, but on a tmpfs they take only
-//! microseconds. `containers/fence.rs` knows this layout too.
+//! microseconds. `pods/containers/fence.rs` knows this layout too.
 #![expect(clippy::disallowed_methods, reason = "these files end with their boot")]
 
 use std::fs;

@@ -1,7 +1,7 @@
 //! [`AddressKeeper`] runs on each node that has `load-balancer-range` or `api-address`. It holds the addresses for which
 //! the node is elected.
 //!
-//! The leader only names the candidates (`control/addresses`). They watch the holder on their own network (`election`),
+//! The leader only names the candidates (`kubernetes/control/addresses`). They watch the holder on their own network (`election`),
 //! so an address moves long before its Node is `NotReady`, and also while the cluster has no leader.
 
 mod election;

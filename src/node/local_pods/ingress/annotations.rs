@@ -1,6 +1,6 @@
 //! Reads the ingress-nginx annotations of an Ingress that change how a request is answered.
 //!
-//! `resource/validate/ingress/served.rs` has their names, valid values and defaults. If an annotation that restricts
+//! `kubernetes/resource/validate/ingress/served.rs` has their names, valid values and defaults. If an annotation that restricts
 //! access is invalid or not supported, the Ingress is *closed*: all requests to it are refused.
 
 mod traefik;

@@ -1,10 +1,10 @@
 //! Serves Ingresses on this node: watches the cluster's state, and builds the routing table for the HTTP proxy. A node
 //! without a replica gets the objects from a member (`follow/subscriber.rs`).
 //!
-//! The proxy is a separate crate, `src/ingress`. The HTTP and HTTPS ports are bound only while there is an Ingress to
+//! The proxy is a separate crate, `src/pods/ingress`. The HTTP and HTTPS ports are bound only while there is an Ingress to
 //! serve, and only if nobody else has them (`rivals`). In this way, a web server that already runs on the machine is disturbed as
 //! little as possible. If several nodes share a machine, the first node binds the ports, and another node takes them
-//! over when the first one exits. The leader writes the nodes' addresses to the Ingresses (`control/ingress.rs`) and
+//! over when the first one exits. The leader writes the nodes' addresses to the Ingresses (`kubernetes/control/ingress.rs`) and
 //! orders certificates (`acme`).
 
 pub mod acme;

@@ -4,7 +4,7 @@
 //! `InternalIP`. Nodes with the same address share a machine, and need no such route, because each local pod has its
 //! own route. The routes to a node that does not respond are kept, because its pods may still be running.
 //!
-//! `env/data_plane/mode.rs` chooses the kind of route from the network modes that the two nodes have registered.
+//! `node/interfaces/data_plane/mode.rs` chooses the kind of route from the network modes that the two nodes have registered.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
 //! [`FormerKey`]: while the secret is being replaced, the leader makes the object store do without the old one. It
-//! saves the key of the older backups (`env/sealed/keys.rs`), and a snapshot that the new secret seals.
+//! saves the key of the older backups (`node/interfaces/sealed/keys.rs`), and a snapshot that the new secret seals.
 //! `kagero secret rotate --finish` waits for its [`KEY_ANSWER`].
 
 use std::rc::Rc;

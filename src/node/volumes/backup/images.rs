@@ -1,4 +1,4 @@
-//! What a backup of the cluster needs from the keeper of pushed images (`actors/keeping/registry`).
+//! What a backup of the cluster needs from the keeper of pushed images (`node/distribution/registry`).
 
 use async_trait::async_trait;
 use kagero_records::backups::{RestoreReport, RestoreRequest};

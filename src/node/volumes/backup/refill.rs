@@ -1,5 +1,5 @@
 //! Carries out an administrator's decisions about the data of claims: to fill them from backups, or to go on without.
-//! `control/volumes/refill.rs` and the claims' nodes do the work, and `arrival.rs` waits for it.
+//! `kubernetes/control/volumes/refill.rs` and the claims' nodes do the work, and `arrival.rs` waits for it.
 
 use std::time::Duration;
 

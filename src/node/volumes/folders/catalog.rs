@@ -61,7 +61,7 @@ pub(crate) struct FolderRecord {
     pub(crate) claim_uid: String,
     /// The PersistentVolume that named the folder last. Only its deletion may remove the folder.
     pub(crate) volume: String,
-    /// See `control/volumes/found.rs`.
+    /// See `kubernetes/control/volumes/found.rs`.
     pub(crate) generation: u64,
     #[serde(rename = "standing")]
     pub(crate) role: FolderRole,

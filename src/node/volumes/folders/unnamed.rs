@@ -1,5 +1,5 @@
 //! Looks after the folders that no PersistentVolume names. An old copy of a moved volume is removed. A folder that may
-//! have writes that are nowhere else is announced (`control/volumes/found.rs`), and is never removed unasked.
+//! have writes that are nowhere else is announced (`kubernetes/control/volumes/found.rs`), and is never removed unasked.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kagero_control::volumes::found::{

@@ -10,7 +10,7 @@ use crate::platform::Platform;
 use crate::specification::{Configuration, ImageConfig, Index, Manifest, TargetPlatform};
 
 /// The maximum number of layers in an image. The store may add layers of its own that repair directories (see
-/// `correction.rs`), and overlayfs must still be able to stack all layers. `containers/tests/containers/host.rs` tests this limit.
+/// `correction.rs`), and overlayfs must still be able to stack all layers. `pods/containers/tests/containers/host.rs` tests this limit.
 const LAYERS_MAX: usize = 250;
 /// The maximum number of items in each list or map of an image's defaults, such as its variables.
 const CONFIG_ITEMS_MAX: usize = 1_024;

@@ -3,7 +3,7 @@
 //! long as one connection stays open.
 //!
 //! After the secret has changed, honest nodes also lose their old connections, and reconnect. No API write is lost,
-//! because `actors/cluster/rpc.rs` has already moved its requests to new connections.
+//! because `node/replica/rpc.rs` has already moved its requests to new connections.
 //!
 //! There is no background task: the check runs before the connection's next read or write.
 

@@ -1,4 +1,4 @@
-//! Checks that probes are spread over time. The scripts in `agent/testscripts` test the other behaviour of probes.
+//! Checks that probes are spread over time. The scripts in `kubernetes/agent/testscripts` test the other behaviour of probes.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Tests pods that exceed the limits in `agent/bounds.rs` when they are rendered.
+//! Tests pods that exceed the limits in `kubernetes/agent/bounds.rs` when they are rendered.
 
 use super::*;
 

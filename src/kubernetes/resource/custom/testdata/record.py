@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Asks a real kube-apiserver about each case in this folder's text files, and writes its answers into them.
 
-    tests/tools/closed-host src/resource/custom/testdata/record.py
+    tests/tools/closed-host src/kubernetes/resource/custom/testdata/record.py
 
 Prints Kubernetes' reason for each refusal. `../recorded_tests.rs` explains the format, and expects the same
 answers of Kagero. To add a case, write its line with any mark, and run this.

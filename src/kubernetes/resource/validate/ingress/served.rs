@@ -1,5 +1,5 @@
 //! The annotations that the built-in Ingress serves. These tables drive the warnings at `kubectl apply`, the Events,
-//! what `actors/machine/ingress` reads, and the page deploy/docs/reference/ingress-annotations.md.
+//! what `node/local_pods/ingress` reads, and the page deploy/docs/reference/ingress-annotations.md.
 
 use Syntax::{
     Attribute, Flag, Line, Location, Names, Number, OneOf, Origins, Path, Pattern, Ranges, Seconds,

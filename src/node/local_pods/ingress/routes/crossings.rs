@@ -1,4 +1,4 @@
-//! Enforces the rules for the ways from an Ingress into another namespace (`resource/cache/crossings.rs`).
+//! Enforces the rules for the ways from an Ingress into another namespace (`kubernetes/resource/cache/crossings.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

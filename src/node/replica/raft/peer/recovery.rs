@@ -5,7 +5,7 @@
 //! A [`Member`] holds the peer's Raft core and store for one epoch. `self.member` is for the current epoch, and
 //! `self.previous` is for an epoch that the peer has left.
 //!
-//! `kagero_raft::recovery` defines the protocol and says why it is safe. The coordinator (`actors/epochs/recovery.rs`) decides
+//! `kagero_raft::recovery` defines the protocol and says why it is safe. The coordinator (`node/epochs/recovery.rs`) decides
 //! whether to recover.
 
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use crate::common::{Node, shell};
 
 /// The most layers that an image can have: `LAYERS_MAX` of `kagero-images`, plus one extra layer that the image store
-/// may add above each layer except the lowest (see `src/images/correction.rs`).
+/// may add above each layer except the lowest (see `src/pods/images/correction.rs`).
 const LAYER_COUNT: usize = 250 + 249;
 
 /// The mount options list the names of all layers, and the kernel accepts at most one memory page of options.
