@@ -35,7 +35,7 @@ pub mod turns {
     use std::rc::Rc;
     use std::time::Duration;
 
-    use kagero_env::clock::Clock;
+    use kagero_interfaces::clock::Clock;
 
     /// Runs futures in tokio's own order.
     #[deprecated = "use `env::lanes` or `env::fair_tasks`"]
@@ -93,7 +93,7 @@ pub mod turns {
 pub mod leader_only {
     use actix::prelude::*;
     use kagero_api::store_service::{StoreService, SubmitIfLeading};
-    use kagero_env::lanes::LaneEnded;
+    use kagero_interfaces::lanes::LaneEnded;
     use kagero_protocol::messages::Submit;
 
     /// Passes each [`Submit`] on as [`SubmitIfLeading`].

@@ -10,7 +10,7 @@ const JOINER_FOLDER: &str = "../../src/node/epochs/membership/joiner";
 
 /// Each copied module: its parent, its name and its folder. `product` calls the others.
 const MODULES: [(&str, &str, &str); 9] = [
-    ("kagero_cluster", "disk_link", "../../src/node/replica"),
+    ("kagero_replica", "disk_link", "../../src/node/replica"),
     (
         "kagero_epochs::recovery",
         "continuation",

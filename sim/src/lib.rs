@@ -1,4 +1,4 @@
-//! Simulates whole Kagero clusters. The product's own `kagero_node::start` runs inside `turmoil` (a simulation
+//! Simulates whole Kagero clusters. The product's own `kagero_assembly::start` runs inside `turmoil` (a simulation
 //! library), with a simulated network, clocks, random numbers and container runtimes. The simulation injects faults,
 //! and checks what clients and replicas saw.
 //!

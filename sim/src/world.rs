@@ -20,10 +20,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kagero_client::client::Client;
-use kagero_cluster::metrics::RaftMetrics;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_env::network::Network;
+use kagero_interfaces::network::Network;
 use kagero_raft::PeerId;
+use kagero_replica::metrics::RaftMetrics;
+use kagero_replica::raft::cluster_view::ClusterView;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::watch;

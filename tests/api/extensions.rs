@@ -80,7 +80,7 @@ impl FrogServer {
         for root in CertificateDer::pem_slice_iter(trusted_cas_pem.as_bytes()) {
             roots.add(root.unwrap()).unwrap();
         }
-        let provider = Arc::new(kagero_outbound::tls_provider());
+        let provider = Arc::new(kagero_http_client::tls_provider());
         let client_verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         let (tls, ca_bundle) = server_tls_config(client_verifier.build().unwrap());

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use kagero_apply::{Action, Data, Object, Set, SetId, apply, check, remove};
 use kagero_client::client::Client;
-use kagero_env::tcp::Tcp;
+use kagero_interfaces::tcp::Tcp;
 use kagero_test_support::client::listen;
 use serde_json::{Value, json};
 

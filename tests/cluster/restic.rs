@@ -14,8 +14,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use kagero_env::repositories::{Capture, Engine, Failure, Files, Repository, Version};
-use kagero_env::volumes::VolumeStore;
+use kagero_interfaces::repositories::{Capture, Engine, Failure, Files, Repository, Version};
+use kagero_interfaces::volumes::VolumeStore;
 use kagero_restic::Restic;
 
 use crate::upgrade::{DESCRIBE_VOLUME, RELEASES};

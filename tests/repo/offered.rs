@@ -113,7 +113,8 @@ fn the_library_offers_only_listed_items() {
 
 #[test]
 fn globs_modules_and_new_names_are_found() {
-    let list = "pub use kagero_env::{Env, clock, start, tcp::*};\npub use kagero_http as http;";
+    let list =
+        "pub use kagero_interfaces::{Env, clock, start, tcp::*};\npub use kagero_http as http;";
     let inner =
         "\npub mod clock;\npub const fn start() {}\npub(crate) fn stop() {}\npub use a::{B, c::*};";
     let sources = [
@@ -123,7 +124,7 @@ fn globs_modules_and_new_names_are_found() {
     ];
     assert_eq!(
         wholesale_exports(&sources),
-        ["kagero_env::clock", "tcp::*", "::kagero_http"]
+        ["kagero_interfaces::clock", "tcp::*", "::kagero_http"]
     );
     assert_eq!(
         public_names(&sources[1]),

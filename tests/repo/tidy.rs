@@ -446,7 +446,7 @@ fn dependencies(package: &str) -> String {
 #[test]
 fn the_simulation_compiles_no_container_runtime() {
     let (program, simulation) = (dependencies("kagero"), dependencies("sim"));
-    for runtime in ["kagero-host ", "kagero-containers ", "bollard "] {
+    for runtime in ["kagero-linux ", "kagero-containers ", "bollard "] {
         assert!(program.contains(runtime), "{runtime}");
         assert!(!simulation.contains(runtime), "{runtime}");
     }
@@ -502,7 +502,7 @@ fn forbidden_imports_between_rooms_are_found() {
     check(
         "src/node/http/app.rs",
         "use {kagero_store::{View, Key}, kagero_client::Client};",
-        "use {kagero_store::{View, client}, kagero_env::Env};",
+        "use {kagero_store::{View, client}, kagero_interfaces::Env};",
     );
     check(
         "src/node/local_pods/worker/session.rs",
@@ -511,13 +511,13 @@ fn forbidden_imports_between_rooms_are_found() {
     );
     check(
         "src/node/assembly/lib.rs",
-        "kagero_host::docker();",
-        "// kagero_host\nkagero_http::app();",
+        "kagero_linux::docker();",
+        "// kagero_linux\nkagero_http::app();",
     );
     check(
         "src/consensus/raft/log.rs",
-        "use kagero_env::Env;",
-        "#[cfg(test)]\nmod tests { use kagero_env::Env; }",
+        "use kagero_interfaces::Env;",
+        "#[cfg(test)]\nmod tests { use kagero_interfaces::Env; }",
     );
 }
 
@@ -548,12 +548,23 @@ fn an_import_cycle_in_actors_is_found() {
 
 #[test]
 fn impure_words_in_pure_rooms_are_found() {
-    let check = |bad, good| assert_rule(pure_rooms_are_pure, "src/kubernetes/control/plan.rs", bad, good);
+    let check = |bad, good| {
+        assert_rule(
+            pure_rooms_are_pure,
+            "src/kubernetes/control/plan.rs",
+            bad,
+            good,
+        )
+    };
     check("async fn f() {}", "fn asynchronous() {}");
     check("let now = Timestamp::now();", "fn f(now: Timestamp) {}");
     check("use tokio::time;", "//! knows no tokio\n");
     check("let x = rand::rng();", "let x = \"rand::rng\";");
-    let actor = Source::new("src/node/peer_port/a.rs", "async fn f() { g().await }", false);
+    let actor = Source::new(
+        "src/node/peer_port/a.rs",
+        "async fn f() { g().await }",
+        false,
+    );
     assert!(
         pure_rooms_are_pure(&actor).is_empty(),
         "actors may be impure"

@@ -12,15 +12,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use kagero_api::admission::Admission;
 use kagero_api::webhooks::Webhooks;
-use kagero_env::clock::{Clock, SystemClock};
-use kagero_env::entropy::Entropy;
-use kagero_env::exec::{Exec, ExecOutput};
-use kagero_env::memory_shortage::MemoryShortage;
-use kagero_env::network::{BoxStream, Listener, Network, Remote};
-use kagero_env::signer::Signer;
-use kagero_env::tcp::Tcp;
-use kagero_env::worker_threads::WorkerThreads;
 use kagero_http::State;
+use kagero_interfaces::clock::{Clock, SystemClock};
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::exec::{Exec, ExecOutput};
+use kagero_interfaces::memory_shortage::MemoryShortage;
+use kagero_interfaces::network::{BoxStream, Listener, Network, Remote};
+use kagero_interfaces::signer::Signer;
+use kagero_interfaces::tcp::Tcp;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::messages::{
     ClusterStatus, DescribeCluster, GetQuestions, GetView, LogStream, MeasureCluster, MemberStatus,
     OpenLog, Recover, Recovery, SUBMIT_REQUESTS_MAX, Submit, SubmitAuthenticated, Subscription,

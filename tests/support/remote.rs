@@ -27,8 +27,8 @@ use hyper::header::{ACCEPT, HOST, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
-use kagero_env::network::{Listener, Network};
-use kagero_env::tcp::Tcp;
+use kagero_interfaces::network::{Listener, Network};
+use kagero_interfaces::tcp::Tcp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 

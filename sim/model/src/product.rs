@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kagero_cluster::disk_link::{SyncWrites, VotingNodes};
-use kagero_cluster::raft::peer::recovery::promise_conflict;
 use kagero_epochs::death::proof_of_death;
 use kagero_epochs::membership::joiner::JoinerConfig;
 use kagero_epochs::membership::joiner::founding::Loaded;
@@ -17,6 +15,8 @@ use kagero_protocol::recovery::Promise;
 use kagero_protocol::standing::Remembered;
 use kagero_protocol::wire::Identity;
 use kagero_raft::{PeerId, Position, plan_recovery};
+use kagero_replica::disk_link::{SyncWrites, VotingNodes};
+use kagero_replica::raft::peer::recovery::promise_conflict;
 
 use crate::bounds::Setting;
 use crate::log::{Config, End, Id, MACHINES_MAX, Processes};

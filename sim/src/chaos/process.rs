@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn the_raft_identity_is_parsed_from_the_log() {
         let log = "2026-11-22T05:56:53Z  INFO kagero::cli::run: starting name=n1 runtime=\"process\"\n\
-                   2026-11-22T05:56:53Z  INFO kagero_node: incarnation starts name=\"n1\" id=f4cf09d8ca0b6127 address=\"x\"\n";
+                   2026-11-22T05:56:53Z  INFO kagero_assembly: incarnation starts name=\"n1\" id=f4cf09d8ca0b6127 address=\"x\"\n";
         assert_eq!(parse_incarnation(log).as_deref(), Some("f4cf09d8ca0b6127"));
         assert_eq!(parse_incarnation(""), None);
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use kagero_client::access::{Credentials, read_secret};
 use kagero_client::client::Client;
-use kagero_env::network::Network as ClientNetwork;
+use kagero_interfaces::network::Network as ClientNetwork;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::process::Signal;

@@ -2,8 +2,8 @@
 //!
 //! The actors' mailboxes are not checked, because Kagero does not publish their lengths.
 
-use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_raft::Config;
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::HistoryBounds;
 
 use crate::world::Plan;

@@ -1,7 +1,7 @@
 //! There is only one cluster. Seed nodes are the nodes that may bootstrap a cluster. When they restart without their
 //! state, they must not bootstrap a second cluster while the first cluster is running.
 
-use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_replica::raft::cluster_view::ClusterView;
 
 /// The checker's state: the id of the first cluster that was seen.
 #[derive(Debug, Default)]

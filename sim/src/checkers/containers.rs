@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
-use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_resource::cache::pods::{is_active, node_name};
 use kagero_resource::cache::spreading::CREATED_FOR_MOVE;
 use kagero_resource::cache::storage::annotation;

@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_raft::PeerId;
+use kagero_replica::raft::cluster_view::ClusterView;
 
 /// Which epochs had a leader, and the epoch of each process.
 #[derive(Debug, Default)]

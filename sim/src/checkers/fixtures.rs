@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kagero_agent::PodRef;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::SoftState;
 use kagero_raft::{ClusterId, PeerId, Role, Term};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::SoftState;
 use kagero_store::{
     Command, Event, Operation as StoreOperation, ProposalId, Record, Revision, Store, Transaction,
 };

@@ -3,7 +3,7 @@
 //!
 //! This is checked only in runs with disks. In other runs an operator may declare a living leader dead.
 
-use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_replica::raft::cluster_view::ClusterView;
 
 /// The checker's state: the newest epoch that had a leader, and the first leader's node.
 #[derive(Debug, Default)]

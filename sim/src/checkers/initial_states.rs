@@ -18,7 +18,7 @@
 
 use std::collections::BTreeSet;
 
-use kagero_env::state_files::{JournalFolder, MemoryJournal};
+use kagero_interfaces::state_files::{JournalFolder, MemoryJournal};
 use kagero_protocol::messages::{RecoveryRecord, RestoreRecord};
 use kagero_store::Revision;
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_raft::{PeerId, Role, Term};
+use kagero_replica::raft::cluster_view::ClusterView;
 
 /// The checker's state: the leader of each term, by (epoch, term).
 #[derive(Debug, Default)]

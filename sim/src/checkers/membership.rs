@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kagero_cluster::raft::peer::SoftState;
 use kagero_raft::{Configuration, PeerId, Role, Term};
+use kagero_replica::raft::peer::SoftState;
 
 /// Compares each configuration of a leader with the previous one.
 #[derive(Debug, Default)]

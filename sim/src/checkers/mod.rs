@@ -39,7 +39,7 @@ pub mod watches;
 
 use std::time::Duration;
 
-use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_replica::raft::cluster_view::ClusterView;
 
 use self::bounded::Bounds;
 use crate::history::History;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use kagero_env::data_plane::{AllowRule, PodPolicies};
+use kagero_interfaces::data_plane::{AllowRule, PodPolicies};
 
 use crate::world::World;
 
@@ -68,7 +68,7 @@ fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use kagero_env::data_plane::{Peers, PodPolicy};
+    use kagero_interfaces::data_plane::{Peers, PodPolicy};
 
     use super::*;
 

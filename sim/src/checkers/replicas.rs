@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::Revision;
 
 /// Replicas at the same revision differ.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_raft::{PeerId, Term};
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::Revision;
 
 /// The last revision and term that were seen for each process.

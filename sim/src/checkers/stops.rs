@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_raft::{PeerId, Term};
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::Revision;
 
 use crate::history::epochs::epoch_of;

@@ -13,9 +13,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::Recipient;
-use kagero_cluster::raft::cluster_view::ClusterView;
 use kagero_protocol::messages::Watch;
 use kagero_raft::{Index, PeerId, Term};
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::{Event, Record, Revision};
 use serde_json::Value;
 use tokio::sync::watch;

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kagero_cluster::raft::peer::SoftState;
 use kagero_raft::{PeerId, Term};
+use kagero_replica::raft::peer::SoftState;
 use kagero_store::Revision;
 
 use crate::measure::figures::{Figure, Figures};

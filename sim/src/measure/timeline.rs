@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero_cluster::raft::peer::SoftState;
+use kagero_replica::raft::peer::SoftState;
 
 use super::trace::role_of;
 use crate::world::DriverAction;

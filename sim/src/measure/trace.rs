@@ -9,8 +9,8 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kagero_cluster::raft::peer::SoftState;
 use kagero_raft::Role;
+use kagero_replica::raft::peer::SoftState;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};
 use tracing::subscriber::Interest;

@@ -11,17 +11,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use kagero_env::Env;
-use kagero_env::entropy::Entropy;
-use kagero_env::lanes::{Lane, Lanes};
-use kagero_env::objects::Objects;
-use kagero_env::sealed::SealedObjects;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_assembly::{self as node, Options};
 use kagero_epochs::membership::certificate::CertificateRenewer;
+use kagero_interfaces::Env;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::lanes::{Lane, Lanes};
+use kagero_interfaces::objects::Objects;
+use kagero_interfaces::sealed::SealedObjects;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_leader::manifests::follow::Repository;
 use kagero_leader::monitor::{Notify, Receivers};
-use kagero_machine::addresses::AddressOptions;
-use kagero_node::{self as node, Options};
+use kagero_local_pods::addresses::AddressOptions;
 use kagero_problems::notify::Format;
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -129,7 +129,7 @@ async fn run_host(world: World, name: String, seed: u64) -> turmoil::Result {
     let process = world.machine(&name).process().clone();
     let (sender, recording) = oneshot::channel();
     let node = run_node(world, name, seed, process.lanes(), sender);
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         if let Ok(recording) = recording.await {
             recording.await;
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kagero_node::Node;
+use kagero_assembly::Node;
 use tokio::time::sleep;
 
 use crate::world::edges::EdgeBug;

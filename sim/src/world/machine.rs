@@ -13,9 +13,9 @@ use jiff::Timestamp;
 use kagero_agent::{
     ContainerRecord, ContainerState, Exit, Inventory, Leases, PodRef, SandboxRecord, Volume,
 };
-use kagero_env::checkpoint::Checkpoint;
-use kagero_env::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
-use kagero_env::state_files::MemoryJournal;
+use kagero_interfaces::checkpoint::Checkpoint;
+use kagero_interfaces::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
+use kagero_interfaces::state_files::MemoryJournal;
 
 use crate::world::API_PORT;
 use crate::world::edges::{

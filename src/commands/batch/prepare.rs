@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args};
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::duration;
 use kagero_client::output::print_stderr;
-use kagero_io::entropy::Entropy;
+use kagero_transport::entropy::Entropy;
 
 use crate::bundle::{self, Bundle};
 use crate::cases::{Cases, Source, parse_seeds};

@@ -11,7 +11,7 @@ use clap::Args;
 use kagero_client::kubeconfig;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::wait::{Timeout, UNLIMITED};
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::entropy::Entropy;
 use tokio::time::{Instant, sleep};
 
 use super::change_reporter::ChangeReporter;

@@ -9,8 +9,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use kagero_env::entropy::Entropy;
-use kagero_env::trees;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::trees;
 use rand::RngCore;
 
 use super::{RuntimeChoice, runtime_name};

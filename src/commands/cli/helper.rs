@@ -2,7 +2,7 @@
 //!
 //! The user's `dev` or `demo` process starts `kagero helper` in a *helper container*. Over a socket, the process sends
 //! its own arguments, environment and open files to the helper. The helper ([`inside`]) runs the same command again, as
-//! the same user but with the capabilities [`NETWORK_CAPABILITIES`](kagero_host::node_network::NETWORK_CAPABILITIES).
+//! the same user but with the capabilities [`NETWORK_CAPABILITIES`](kagero_linux::node_network::NETWORK_CAPABILITIES).
 //! From then on, the original process only forwards signals to the helper and returns the helper's exit code.
 //!
 //! The user gains no new rights, because a user of Docker may already start a container with any rights.
@@ -22,8 +22,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use kagero_client::output::print_stderr;
-use kagero_env::entropy::Entropy;
-use kagero_host::node_network::has_network_capabilities;
+use kagero_interfaces::entropy::Entropy;
+use kagero_linux::node_network::has_network_capabilities;
 use rand::RngCore;
 use rustix::fs::{Mode, OFlags};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};

@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::volumes::run_blocking;
 use record::{FILE, MachineIds, Record, cluster_text, entries, kept_cluster, remembered};
 use tokio::time::sleep;
 

@@ -21,7 +21,10 @@ const EXAMPLES: &str = "Examples:
   kagero status -o json
   kagero completion bash > /etc/bash_completion.d/kagero
 
-Exit codes: 0 done, 1 failed, 2 bad usage or configuration.";
+Exit codes: 0 done, 1 failed, 2 bad usage or configuration.
+
+Messages name pages of the folder `manual`. It is in the release's archive, and in /usr/share/doc/kagero with the Debian package.
+In the sources, it is the folder `deploy`.";
 
 /// Runs containers on short-lived machines, with the Kubernetes API and an in-memory control plane.
 #[derive(Debug, Parser)]

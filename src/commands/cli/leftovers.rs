@@ -17,7 +17,7 @@ use anyhow::Context;
 use clap::ValueEnum;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::{Deadline, Wait, not_yet};
-use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
+use kagero_interfaces::runtime::{ContainerRuntime, RuntimeOptions};
 use rustix::fs::{Mode, OFlags};
 use tokio::time::{Instant, timeout};
 
@@ -141,7 +141,7 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
             runtime.clean_up_after_node().await?;
         }
     }
-    kagero_env::trees::remove(path)?;
+    kagero_interfaces::trees::remove(path)?;
     Ok(container_count)
 }
 
@@ -226,7 +226,7 @@ async fn with_timeout<T>(request: impl Future<Output = T>) -> anyhow::Result<T> 
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use kagero_env::entropy::Entropy;
+    use kagero_interfaces::entropy::Entropy;
     use rustix::fs::FileType;
 
     use super::*;

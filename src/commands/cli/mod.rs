@@ -71,7 +71,7 @@ use kagero_batch::BatchError;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::secret_source::SecretSource;
-use kagero_io::timers;
+use kagero_transport::timers;
 
 pub use kagero_settings::choices::RuntimeChoice;
 
@@ -229,12 +229,12 @@ fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> 
 
 fn run_boxed(command: LocalBoxFuture<'static, anyhow::Result<()>>) -> ExitCode {
     let command = async {
-        let join_result = kagero_io::task::spawn(command).await;
+        let join_result = kagero_transport::task::spawn(command).await;
         join_result.unwrap_or_else(|join_error| std::panic::resume_unwind(join_error.into_panic()))
     };
     #[cfg(target_os = "linux")]
     let system = actix_rt::System::with_tokio_rt(|| {
-        kagero_env::lanes::runtime().expect("creating the tokio runtime should succeed")
+        kagero_interfaces::lanes::runtime().expect("creating the tokio runtime should succeed")
     });
     #[cfg(not(target_os = "linux"))]
     let system = actix_rt::System::new();

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
-use kagero_env::runtime::RuntimeOptions;
+use kagero_interfaces::runtime::RuntimeOptions;
 
 const FSTAB: &str = "/etc/fstab";
 const UNITS: &str = "/etc/systemd/system";

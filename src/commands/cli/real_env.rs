@@ -10,28 +10,28 @@ use std::time::Duration;
 use anyhow::Context;
 use kagero_agent::CLUSTER_DOMAIN;
 use kagero_client::output::print_stderr;
-use kagero_env::Env;
-use kagero_env::checkpoint::FileCheckpoint;
-use kagero_env::clock::SystemClock;
-use kagero_env::cloud::NoCloud;
-use kagero_env::data_plane::mode::PodNetworkMode;
-use kagero_env::data_plane::{
+use kagero_interfaces::Env;
+use kagero_interfaces::checkpoint::FileCheckpoint;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::cloud::NoCloud;
+use kagero_interfaces::data_plane::mode::PodNetworkMode;
+use kagero_interfaces::data_plane::{
     DataPlane, KernelDataPlane, KernelOptions, NoDataPlane, OVERLAY_PORT, WIREGUARD_PORT,
 };
-use kagero_env::entropy::Entropy;
-use kagero_env::network::Network;
-use kagero_env::probe::NetworkProber;
-pub use kagero_env::runtime::IMAGE_DIR;
-use kagero_env::runtime::{ContainerRuntime, NoRuntime, RuntimeOptions};
-use kagero_env::tcp::Tcp;
-use kagero_env::volumes::VolumeStore;
-use kagero_env::worker_threads::WorkerThreads;
-use kagero_host::docker::{DockerOptions, DockerRuntime, Program, is_engine_local};
-use kagero_host::late::LateRuntime;
-use kagero_host::native::{self, NativeRuntime};
-use kagero_host::node_network::{had_range, has_network_capabilities, is_local_address};
-use kagero_host::process::{ProcessRuntime, WEB_IMAGE};
-use kagero_node::StartError;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::Network;
+use kagero_interfaces::probe::NetworkProber;
+pub use kagero_interfaces::runtime::IMAGE_DIR;
+use kagero_interfaces::runtime::{ContainerRuntime, NoRuntime, RuntimeOptions};
+use kagero_interfaces::tcp::Tcp;
+use kagero_interfaces::volumes::VolumeStore;
+use kagero_interfaces::worker_threads::WorkerThreads;
+use kagero_linux::docker::{DockerOptions, DockerRuntime, Program, is_engine_local};
+use kagero_linux::late::LateRuntime;
+use kagero_linux::native::{self, NativeRuntime};
+use kagero_linux::node_network::{had_range, has_network_capabilities, is_local_address};
+use kagero_linux::process::{ProcessRuntime, WEB_IMAGE};
+use kagero_assembly::StartError;
 use kagero_pod_network::{
     Askers, DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKey, check_range,
 };
@@ -130,7 +130,7 @@ pub fn free_ranges() -> [String; 2] {
 pub fn has_pod_network(runtime: RuntimeChoice) -> bool {
     match runtime {
         RuntimeChoice::Process => false,
-        RuntimeChoice::Docker => kagero_host::docker::can_use_pod_network(),
+        RuntimeChoice::Docker => kagero_linux::docker::can_use_pod_network(),
         RuntimeChoice::Auto | RuntimeChoice::Kagero => has_network_capabilities(),
     }
 }
@@ -186,7 +186,7 @@ pub async fn node_env(
         data_plane: data_plane(&*runtime, network_options, &options.run_dir)?,
         runtime,
         prober: Rc::new(NetworkProber::new(network())),
-        machine: kagero_host::enclosure::machine(),
+        machine: kagero_linux::enclosure::machine(),
         objects: None,
         checkpoint: Rc::new(FileCheckpoint::new(options.run_dir.join("leases"))),
         cloud: Rc::new(NoCloud),
@@ -355,7 +355,7 @@ async fn node_runtime(
         volumes,
         has_pod_network(choice),
     ));
-    kagero_env::task::spawn(Rc::clone(&late).keep_opening(open));
+    kagero_interfaces::task::spawn(Rc::clone(&late).keep_opening(open));
     Ok(late)
 }
 

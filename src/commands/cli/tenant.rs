@@ -44,7 +44,7 @@ impl kagero_tenant::Program for ThisProgram {
 
 #[cfg(target_os = "linux")]
 pub(super) fn pack_program() -> Result<Package, kagero_images::ImageError> {
-    let program = kagero_host::docker::Program::current();
+    let program = kagero_linux::docker::Program::current();
     program
         .map_err(|error| kagero_images::ImageError::Store(error.to_string()))?
         .package()

@@ -16,9 +16,9 @@ use clap::Args;
 use kagero_client::outcome::Outcome;
 use kagero_client::output::print_stderr;
 use kagero_client::recover::ask_confirmation;
-use kagero_env::runtime::RuntimeOptions;
-use kagero_env::trees;
-use kagero_env::volumes::VolumeStore;
+use kagero_interfaces::runtime::RuntimeOptions;
+use kagero_interfaces::trees;
+use kagero_interfaces::volumes::VolumeStore;
 use settings::{configured_node, remove_if_node_owned};
 
 use super::real_env::{DATA_DIR, RUN_DIR};

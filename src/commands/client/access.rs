@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use kagero_io::tcp::Tcp;
+use kagero_transport::tcp::Tcp;
 use kagero_trust::ClusterSecret;
 
 use super::addresses::is_loopback;

@@ -27,7 +27,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Response};
 use hyper_util::rt::TokioIo;
-use kagero_io::network::Network;
+use kagero_transport::network::Network;
 use login::Login;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};

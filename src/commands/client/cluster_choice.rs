@@ -14,7 +14,7 @@ use anyhow::{Context, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use kagero_io::tcp::Tcp;
+use kagero_transport::tcp::Tcp;
 use kagero_trust::ClusterSecret;
 
 use super::access::{API_ADDRESS_DEFAULT, CREDENTIALS_HINT, Credentials};

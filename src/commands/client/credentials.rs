@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
-use kagero_io::clock::{Clock, SystemClock};
-use kagero_io::entropy::Entropy;
-use kagero_io::network::Network;
-use kagero_io::tcp::Tcp;
-use kagero_io::tls::TlsClient;
+use kagero_transport::clock::{Clock, SystemClock};
+use kagero_transport::entropy::Entropy;
+use kagero_transport::network::Network;
+use kagero_transport::tcp::Tcp;
+use kagero_transport::tls::TlsClient;
 use kagero_trust::{
     ADMINS, Authorities, CertificateUsage, ClusterSecret, LeafSpec, Realm, SERVER_NAME,
     certificate_pem,

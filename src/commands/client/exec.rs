@@ -4,7 +4,7 @@ use std::io;
 
 use base64::Engine;
 use bytes::{Buf, BytesMut};
-use kagero_io::entropy::Entropy;
+use kagero_transport::entropy::Entropy;
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 

@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures::future::join_all;
-use kagero_io::network::Network;
-use kagero_io::tcp::Tcp;
+use kagero_transport::network::Network;
+use kagero_transport::tcp::Tcp;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

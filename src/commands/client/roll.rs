@@ -19,10 +19,10 @@ use evictions::Evictions;
 use futures::future::LocalBoxFuture;
 #[doc(hidden)]
 pub use interruptions::Interruptions;
-use kagero_io::clock::{Clock, SystemClock};
 use kagero_protocol::departure::Step;
 use kagero_protocol::gate::{Budget, Refusal, Stop};
 use kagero_resource::cache::nodes::{TERMINATION_NOTICE, TerminationNotice};
+use kagero_transport::clock::{Clock, SystemClock};
 use tokio::process::Command;
 use tokio::time::Instant;
 
@@ -407,7 +407,7 @@ async fn wait_until_back(
         if status.cluster_id != cluster.id {
             return Err(Unmet::Failed(anyhow!(
                 "{name} has come back in another cluster ({}, not {}), which does not have your objects; see \
-                 deploy/docs/runbooks/lost-machines.md",
+                 manual/docs/runbooks/lost-machines.md",
                 status.cluster_id,
                 cluster.id
             )));

@@ -19,15 +19,15 @@ use async_trait::async_trait;
 use clap::Args;
 use futures::{StreamExt, stream};
 use kagero_apply::sealed::SEALED_WITH_LABEL;
-use kagero_io::clock::SystemClock;
-use kagero_io::entropy::Entropy;
-use kagero_io::network::Network;
-use kagero_io::tls::{ServerNames, TlsNetwork};
 use kagero_protocol::dial::{RECONNECT_INTERVAL, dial_any_role};
 use kagero_protocol::registration::read_registration;
 use kagero_protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
 use kagero_records::backups::{self, KEY_ANSWER, STATE_NAMESPACE};
 use kagero_resource::cache::nodes::ALL_NODES_PATH;
+use kagero_transport::clock::SystemClock;
+use kagero_transport::entropy::Entropy;
+use kagero_transport::network::Network;
+use kagero_transport::tls::{ServerNames, TlsNetwork};
 use kagero_trust::{BYTE_ORDER_MARK, ClusterSecret};
 use tokio::time::timeout;
 
@@ -214,7 +214,7 @@ impl Rotation<'_> {
         let (new_text, checks) = match (&secret.split()[..], self.finish) {
             // Otherwise the secret without its mark would be taken for a new one, although it may have leaked.
             (_, false) if stored_text.starts_with(BYTE_ORDER_MARK) => bail!(
-                "{store} begins with a byte order mark. Remove it first, as deploy/docs/guides/secret.md describes"
+                "{store} begins with a byte order mark. Remove it first, as manual/docs/guides/secret.md describes"
             ),
             ([new, old], _) => (None, SecretChecks::new(old, new, &peers)?),
             ([only], true) => return Box::pin(self.resume_finish(only, &servers, &peers)).await,
@@ -548,7 +548,7 @@ mod tests {
     use super::*;
 
     fn tcp() -> Rc<dyn Network> {
-        Rc::new(kagero_io::tcp::Tcp)
+        Rc::new(kagero_transport::tcp::Tcp)
     }
 
     fn identity() -> Identity {

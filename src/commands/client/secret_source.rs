@@ -11,8 +11,8 @@ use anyhow::Context;
 use clap::{ArgMatches, Args};
 use kagero_cloud::Web;
 use kagero_cloud::vault::{Vault, VaultAddress};
-use kagero_io::clock::SystemClock;
-use kagero_io::entropy::Entropy;
+use kagero_transport::clock::SystemClock;
+use kagero_transport::entropy::Entropy;
 use kagero_trust::ClusterSecret;
 
 use super::cluster_choice::ClusterChoice;
@@ -125,7 +125,7 @@ impl SecretStore {
         secret.has_byte_order_mark().then(|| {
             format!(
                 "--secret {self} has a byte order mark, which an editor added. The cluster may have been formed with the mark as \
-                 part of its secret, so that secret is accepted too. Do not just delete the mark: see deploy/docs/guides/secret.md"
+                 part of its secret, so that secret is accepted too. Do not just delete the mark: see manual/docs/guides/secret.md"
             )
         })
     }

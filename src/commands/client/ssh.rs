@@ -19,7 +19,7 @@ use std::rc::Rc;
 use anyhow::{Context, ensure};
 use connection::{Connection, Manner};
 use futures::future::join_all;
-use kagero_io::network::Network;
+use kagero_transport::network::Network;
 use kagero_trust::ClusterSecret;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;

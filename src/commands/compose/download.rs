@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use kagero_client::output::print_stderr;
 use kagero_client::recover::ask_confirmation;
+use kagero_http_client::{Client, ProxyRule, client_builder};
 use kagero_image_format::Digest;
-use kagero_outbound::{Client, ProxyRule, client_builder};
 use reqwest::redirect::Policy;
 
 use crate::question;

@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use kagero_apply::SetId;
 use kagero_client::client::{Client, ClientError};
 use kagero_client::wait::Deadline;
-use kagero_io::entropy::Entropy;
+use kagero_transport::entropy::Entropy;
 use serde_json::Value;
 
 use crate::json::{condition, containers, is_terminating, items, key, kind, name, runs_any, text};

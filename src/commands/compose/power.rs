@@ -6,8 +6,8 @@ use kagero_client::client::Patch;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::Timeout;
-use kagero_io::clock::{Clock, SystemClock};
 use kagero_resource::cache::endings::STOPPED;
+use kagero_transport::clock::{Clock, SystemClock};
 use serde_json::{Value, json};
 
 use crate::file::LeaveOut;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use kagero_client::output::print_stderr;
-use kagero_io::clock::{Clock, SystemClock};
+use kagero_transport::clock::{Clock, SystemClock};
 use serde_json::{Value, json};
 
 use crate::archive::{self, Entries};

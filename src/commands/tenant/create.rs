@@ -11,9 +11,9 @@ use kagero_client::output::{print, print_stderr};
 use kagero_client::push::store_nodes_program;
 use kagero_client::wait::Deadline;
 use kagero_client::{push, status, text_file};
-use kagero_io::entropy::Entropy;
 use kagero_protocol::push::PROGRAM_NAME;
 use kagero_records::tenants::{Spec, State, TenantStatus};
+use kagero_transport::entropy::Entropy;
 use kagero_trust::ClusterSecret;
 use serde_json::json;
 

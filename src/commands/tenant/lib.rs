@@ -40,9 +40,9 @@ use kagero_apply::{items, text};
 use kagero_client::access::Credentials;
 use kagero_client::cluster_choice::ClusterChoice;
 use kagero_client::push::Package;
-use kagero_io::clock::{Clock, SystemClock};
-use kagero_io::entropy::Entropy;
-use kagero_io::network::Network;
+use kagero_transport::clock::{Clock, SystemClock};
+use kagero_transport::entropy::Entropy;
+use kagero_transport::network::Network;
 use serde_json::{Map, Value};
 
 pub use self::controller::Controller;

@@ -6,9 +6,9 @@ use clap::Args;
 use kagero_client::client::Client;
 use kagero_client::outcome::Outcome;
 use kagero_client::output::{OutputFormat, print, table};
-use kagero_io::clock::{Clock, SystemClock};
 use kagero_records::tenants::{Health, Phase, State, TenantObject, TenantStatus};
 use kagero_resource::request::time;
+use kagero_transport::clock::{Clock, SystemClock};
 use serde::Serialize;
 use serde_json::Value;
 

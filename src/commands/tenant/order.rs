@@ -6,9 +6,9 @@ use anyhow::{Context, anyhow, bail, ensure};
 use kagero_client::client::Client;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::{self, Deadline, TimedOut, Timeout, Unmet, Wait, not_yet};
-use kagero_io::entropy::Entropy;
 use kagero_records::tenants::{ATTEMPT, Phase, Spec, TenantObject, TenantStatus};
 use kagero_resource::Verb;
+use kagero_transport::entropy::Entropy;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -12,7 +12,7 @@ use futures::stream::{self, FuturesUnordered, LocalBoxStream};
 use futures::{FutureExt, StreamExt};
 use kagero_client::client::ClientError;
 use kagero_client::status::items;
-use kagero_io::clock::{Clock, SystemClock};
+use kagero_transport::clock::{Clock, SystemClock};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use url::form_urlencoded::byte_serialize;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use hyper::header::{HOST, ORIGIN};
 use hyper::{Method, Request, StatusCode};
-use kagero_io::entropy::Entropy;
+use kagero_transport::entropy::Entropy;
 
 /// The key is no cookie, because browsers send a cookie to every port of a host.
 const KEY_HEADER: &str = "kagero-key";

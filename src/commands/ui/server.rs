@@ -16,8 +16,8 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kagero_client::output::print_stderr;
-use kagero_io::network::{BoxStream, Listener, Network};
-use kagero_io::tcp::Tcp;
+use kagero_transport::network::{BoxStream, Listener, Network};
+use kagero_transport::tcp::Tcp;
 use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
@@ -56,7 +56,7 @@ impl Server {
         let site = Rc::new(Site { cluster, keys });
         Ok(Self {
             address: listener.local_addr()?,
-            task: kagero_io::task::spawn(site.clone().accept(listener)),
+            task: kagero_transport::task::spawn(site.clone().accept(listener)),
             site,
         })
     }

@@ -181,7 +181,7 @@ async fn survey(shell: &mut Shell, destination: &str) -> anyhow::Result<Facts> {
         .map(|text| settings::parse(&text).context(CONFIG_PATH))
         .transpose()?;
     let environment = shell.read(ENVIRONMENT_PATH).await?.unwrap_or_default();
-    let by_hand = "so `kagero up` leaves it alone. Change it as deploy/docs/guides/upgrade.md says, or run `kagero uninstall` there";
+    let by_hand = "so `kagero up` leaves it alone. Change it as manual/docs/guides/upgrade.md says, or run `kagero uninstall` there";
     ensure!(
         fact("package").is_empty(),
         "it has Kagero's Debian package, {by_hand}"

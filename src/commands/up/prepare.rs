@@ -8,7 +8,7 @@ use futures::future::join_all;
 use kagero_client::client::Client;
 use kagero_client::output::{print, print_stderr};
 use kagero_client::text_file;
-use kagero_io::entropy::Entropy;
+use kagero_transport::entropy::Entropy;
 use kagero_trust::ClusterSecret;
 
 use crate::cluster::{self, Cluster};

@@ -146,7 +146,7 @@ impl RemoveArgs {
         print(format_args!("{destination} is removed.\n"));
         if self.lost {
             print(
-                "Its disk has the cluster's secret. If others can read that disk, replace it: deploy/docs/guides/secret.md\n",
+                "Its disk has the cluster's secret. If others can read that disk, replace it: manual/docs/guides/secret.md\n",
             );
         }
         outcome.finish()

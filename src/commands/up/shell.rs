@@ -8,7 +8,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, bail, ensure};
 use kagero_client::output::print_stderr;
-use kagero_io::entropy::Entropy;
+use kagero_transport::entropy::Entropy;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 

@@ -1,6 +1,6 @@
 //! Decides about the devices of a node's device plug-ins: which container gets which, and what that adds to it.
 //!
-//! A *resource* is a name such as `nvidia.com/gpu`, under which one plug-in offers devices. `kagero_env::devices` talks
+//! A *resource* is a name such as `nvidia.com/gpu`, under which one plug-in offers devices. `kagero_interfaces::devices` talks
 //! to the plug-ins.
 
 pub mod cdi;

@@ -45,7 +45,7 @@ pub mod world;
 
 pub use admission::pod_security::{Level as PodSecurity, forbids_probe_hosts};
 pub use cache::{Cache, ObjectKey};
-pub use kagero_image_reference as image;
+pub use kagero_image_name as image;
 pub use plan::{plan, scale_of};
 pub use request::writer::Writer;
 pub use request::{

@@ -14,9 +14,9 @@ use actix::{Message, Recipient};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::memory::{Class, Memory, Reservation};
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::memory::{Class, Memory, Reservation};
 use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::{
     Consistency, GetQuestions, GetWebhookCalls, Submit, SubmitAuthenticated,

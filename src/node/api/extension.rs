@@ -5,8 +5,8 @@ use std::io;
 
 use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName};
-use kagero_env::network::BoxStream;
-use kagero_outbound::header_value;
+use kagero_http_client::header_value;
+use kagero_interfaces::network::BoxStream;
 use kagero_resource::discovery::extensions::Extension;
 use kagero_resource::rbac::User;
 use kagero_trust::ChainAndKey;

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::Message;
-use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::Event;
 use tokio::sync::Notify;
 

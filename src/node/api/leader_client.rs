@@ -13,19 +13,19 @@ use commit::ProposalIds;
 use commit_window::CommitWindow;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::{GetHistory, GetStatus, RaftPeer, ReadIndex};
-use kagero_cluster::replica::StoreHandle;
-use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::memory::Memory;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::memory::Memory;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::errors;
 use kagero_protocol::errors::{expired, is_not_leader, no_leader, outcome_unknown, stopping};
 use kagero_protocol::messages::{ClusterStatus, SnapshotStatus};
 use kagero_protocol::wire::{Answer, Call, Contact};
 use kagero_raft::Term;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::{GetHistory, GetStatus, RaftPeer, ReadIndex};
+use kagero_replica::replica::StoreHandle;
+use kagero_replica::rpc::{RpcClient, RpcError, RpcRequest};
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::{PodSecurity, Request, Status};
 use kagero_store::{Event, Revision, View};
@@ -91,7 +91,7 @@ pub(crate) struct Shared {
     pub(super) backup_status: watch::Receiver<Option<SnapshotStatus>>,
     pub(super) usage: watch::Receiver<ClusterUsage>,
     /// Tells whether this node's disk takes writes.
-    pub(super) disk: Option<std::sync::Arc<kagero_cluster::disk_link::DiskLink>>,
+    pub(super) disk: Option<std::sync::Arc<kagero_replica::disk_link::DiskLink>>,
     /// What came with the outcomes of the last commit, if another node leads.
     pub(super) leaders_warning: Rc<std::cell::RefCell<Option<String>>>,
     /// Lets one task at a time read the history, which is the list of past changes that a new watch needs.

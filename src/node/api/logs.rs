@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
-use kagero_cluster::cancellation::Cancellable;
-use kagero_env::frames::{ConnectionError, Inbox, Outbox};
-use kagero_env::network::Network;
-use kagero_env::runtime::LOG_PIECES_MAX;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::frames::{ConnectionError, Inbox, Outbox};
+use kagero_interfaces::network::Network;
+use kagero_interfaces::runtime::LOG_PIECES_MAX;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::dial::{Connection, dial_node};
 use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::{Consistency, GetView, LogStream, OpenLog};
 use kagero_protocol::node_messages::ReadLog;
 use kagero_protocol::registration::decode_registered_node;
 use kagero_protocol::wire::{Contact, FromDialler, FromListener};
+use kagero_replica::cancellation::Cancellable;
 use kagero_resource::Status;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -110,7 +110,7 @@ impl Handler<OpenLog> for PodConnector {
                 Some(Ok(FromListener::LogEnded(status))) => status.map_or(Ok(stream), Err),
                 // An empty chunk signals that the log is open.
                 Some(Ok(FromListener::Log(chunk))) if chunk.is_empty() => {
-                    kagero_env::task::spawn(forward_chunks(outbox, inbox, chunks));
+                    kagero_interfaces::task::spawn(forward_chunks(outbox, inbox, chunks));
                     Ok(stream)
                 }
                 other => Err(unreachable_error(&node, why_broken(other))),

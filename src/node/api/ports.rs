@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use kagero_env::exec::{Exec, ExecError, ExecOutput};
-use kagero_env::network::Stream;
+use kagero_interfaces::exec::{Exec, ExecError, ExecOutput};
+use kagero_interfaces::network::Stream;
 use kagero_protocol::streams::{OpenStream, StreamTarget};
 use kagero_resource::Status;
 use kagero_resource::cache::SERVICE_NAME_LABEL;
@@ -127,7 +127,7 @@ fn pipe(exec: Exec, end: End) -> (DuplexStream, DuplexStream) {
         // The caller may have closed its end already.
         let _ = to_caller.shutdown().await;
     };
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         tokio::select! {
             biased;
             () = copy_output => {}
@@ -241,7 +241,7 @@ pub fn service_endpoint(
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
+    use kagero_replica::testing::store::write;
     use kagero_store::Store;
     use serde_json::json;
 

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use async_trait::async_trait;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::connection_limiter::ConnectionLimiter;
-use kagero_env::network::{BoxStream, Listener, Network, Remote};
 use kagero_epochs::membership::joiner::Joiner;
 use kagero_epochs::membership::joiner::apis::FindApiAddresses;
+use kagero_interfaces::connection_limiter::ConnectionLimiter;
+use kagero_interfaces::network::{BoxStream, Listener, Network, Remote};
 use kagero_raft::ClusterId;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -81,7 +81,7 @@ impl Listener for ApiProxy {
                 return Ok((stream, remote));
             }
             let forwarding = forward(stream, self.joiner.clone(), self.network.clone());
-            kagero_env::task::spawn(self.limiter.admit(remote.address.ip(), forwarding));
+            kagero_interfaces::task::spawn(self.limiter.admit(remote.address.ip(), forwarding));
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Builds the cluster description that `kagero status` prints, from the leader's Raft state and its store.
 
-use kagero_cluster::epoch::recovery_record;
-use kagero_cluster::raft::state_quota::SmallestQuota;
 use kagero_epochs::archive;
 use kagero_protocol::messages::{ClusterStatus, MemberStatus, StateQuotaStatus};
 use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId, Status};
+use kagero_replica::epoch::recovery_record;
+use kagero_replica::raft::state_quota::SmallestQuota;
 use kagero_store::View;
 
 /// Describes the cluster as its leader sees it.

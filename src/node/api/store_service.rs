@@ -14,14 +14,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::{Either, LocalBoxFuture};
-use kagero_cluster::cancellation::{Cancellable, finish_if_dropped};
-use kagero_cluster::periodic::every;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::{LeaderListener, RaftPeer};
-use kagero_cluster::replica::StoreHandle;
-use kagero_cluster::rpc::RpcClient;
-use kagero_env::lanes::LaneEnv;
-use kagero_env::memory::Memory;
+use kagero_interfaces::lanes::LaneEnv;
+use kagero_interfaces::memory::Memory;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::{
     Applied, BecameLeader, ClusterStatus, Consistency, DescribeCluster, GetQuestions, GetView,
@@ -29,6 +23,12 @@ use kagero_protocol::messages::{
     SubmitInTerm, Subscription, Watch,
 };
 use kagero_raft::Term;
+use kagero_replica::cancellation::{Cancellable, finish_if_dropped};
+use kagero_replica::periodic::every;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::{LeaderListener, RaftPeer};
+use kagero_replica::replica::StoreHandle;
+use kagero_replica::rpc::RpcClient;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_resource::external_calls::Question;
 use kagero_resource::{AuthenticatedRequest, PodSecurity, Reply, Request, Status};
@@ -181,7 +181,7 @@ impl StoreService {
     /// Warns the clients of writes while this disk takes none.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_disk(mut self, disk: Option<Arc<kagero_cluster::disk_link::DiskLink>>) -> Self {
+    pub fn with_disk(mut self, disk: Option<Arc<kagero_replica::disk_link::DiskLink>>) -> Self {
         Rc::make_mut(&mut self.client.shared).disk = disk;
         self
     }
@@ -260,7 +260,7 @@ impl Actor for StoreService {
             return;
         };
         let own_address = ctx.address();
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             while own_address.send(feed.next().await).await.is_ok() {
                 if !interval.is_zero() {
                     tokio::time::sleep(interval).await;

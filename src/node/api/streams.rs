@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 
 use actix::prelude::*;
 use bytes::Bytes;
-use kagero_cluster::cancellation::Cancellable;
-use kagero_env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, TerminalSize};
-use kagero_env::frames::{Inbox, Outbox};
+use kagero_interfaces::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, TerminalSize};
+use kagero_interfaces::frames::{Inbox, Outbox};
 use kagero_protocol::errors::stopping;
 use kagero_protocol::streams::{ConnectStream, FromPod, OpenStream, STREAM_CHUNKS_MAX, ToPod};
 use kagero_protocol::wire::{FromDialler, FromListener};
+use kagero_replica::cancellation::Cancellable;
 use kagero_resource::Status;
 use kagero_resource::cache::sleep::WAKE_TIME_MAX;
 use tokio::sync::{mpsc, watch};
@@ -58,7 +58,7 @@ fn start_relay(
         size_changes: has_terminal.then_some(size_changes),
         outputs,
     };
-    kagero_env::task::spawn(client_end.relay_until_end(outbox, inbox));
+    kagero_interfaces::task::spawn(client_end.relay_until_end(outbox, inbox));
     Exec {
         stdin: has_stdin.then_some(stdin),
         size: has_terminal.then_some(size),

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use kagero_cluster::replica::Replica;
-use kagero_env::Env;
-use kagero_env::listeners::Listeners;
-use kagero_env::network::{Listener, Network};
-use kagero_machine::addresses::{AddressKeeper, AddressOptions, Dependencies};
-use kagero_machine::worker::node_warnings::NodeWarnings;
+use kagero_interfaces::Env;
+use kagero_interfaces::listeners::Listeners;
+use kagero_interfaces::network::{Listener, Network};
+use kagero_local_pods::addresses::{AddressKeeper, AddressOptions, Dependencies};
+use kagero_local_pods::worker::node_warnings::NodeWarnings;
+use kagero_replica::replica::Replica;
 
 use super::contact::listen_error_mapper;
 use super::{NodeActors, Options, StartError};

@@ -2,17 +2,17 @@
 //! Also gives the node's volumes their access to the state.
 
 use actix::Recipient;
-use kagero_actors::server::PeerRouter;
-use kagero_cluster::metrics::IngressMetrics;
-use kagero_cluster::replica::Replica;
-use kagero_env::Env;
-use kagero_keeping::follow::Follower;
-use kagero_keeping::follow::subscriber::Subscriber;
-use kagero_keeping::registry::image_service::ImageService;
-use kagero_machine::ingress;
+use kagero_distribution::follow::Follower;
+use kagero_distribution::follow::subscriber::Subscriber;
+use kagero_distribution::registry::image_service::ImageService;
+use kagero_interfaces::Env;
+use kagero_local_pods::ingress;
+use kagero_peer_port::server::PeerRouter;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::workers::Topic;
 use kagero_raft::PeerId;
+use kagero_replica::metrics::IngressMetrics;
+use kagero_replica::replica::Replica;
 use kagero_store::View;
 use prometheus::Registry;
 use tokio::sync::watch;

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_api::proxy::ApiProxy;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::Env;
-use kagero_env::gateway_listener::GatewayListener;
-use kagero_env::lanes::OnLane;
-use kagero_env::signer::Signer;
+use kagero_distribution::registry::Registry;
 use kagero_epochs::membership::readiness;
 use kagero_http::{Extras, LocalNode, Login, State, connections_max, serve_with_extras};
-use kagero_keeping::registry::Registry;
+use kagero_interfaces::Env;
+use kagero_interfaces::gateway_listener::GatewayListener;
+use kagero_interfaces::lanes::OnLane;
+use kagero_interfaces::signer::Signer;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_volumes::backup::Backups;
 use tokio::sync::watch;
 
@@ -124,7 +124,12 @@ pub(super) async fn start(
             }),
         };
         let listener = env.network.with_client_handshake(Box::new(proxy));
-        kagero_env::task::spawn(serve_with_extras(listener, state, Some(local_node), extras));
+        kagero_interfaces::task::spawn(serve_with_extras(
+            listener,
+            state,
+            Some(local_node),
+            extras,
+        ));
         Ok(())
     });
     started.await

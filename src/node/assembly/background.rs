@@ -9,35 +9,35 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 use kagero_api::store_service::StoreService;
-use kagero_cluster::metrics::{MachineMetrics, QuotaMetrics};
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::LeaderListener;
-use kagero_cluster::replica::{Replica, StoreHandle};
 use kagero_control::machines::Ledger;
-use kagero_env::Env;
-use kagero_env::signer::Signer;
+use kagero_distribution::follow::Follower;
 use kagero_epochs::archive::node_lists::NodeListWriter;
 use kagero_epochs::archive::ownership::ArchiveOwner;
 use kagero_epochs::archive::snapshots::{SaveNow, SnapshotMetrics, Snapshots};
 use kagero_epochs::archive::{Archive, snapshots};
 use kagero_epochs::membership::joiner::Joiner;
-use kagero_keeping::follow::Follower;
+use kagero_interfaces::Env;
+use kagero_interfaces::signer::Signer;
 use kagero_leader::account_secrets::AccountSecrets;
 use kagero_leader::certificates::CertificateSigner;
 use kagero_leader::machines::MachineKeeper;
 use kagero_leader::manifests::{Manifests, follow};
 use kagero_leader::state_alarm::StateAlarm;
 use kagero_leader::{machines, manifests};
-use kagero_machine::policies::PolicyEnforcer;
-use kagero_machine::services;
-use kagero_machine::services::ServiceProxy;
-use kagero_machine::worker::agent::public_addresses;
-use kagero_machine::worker::planned_stop::PlannedStop;
-use kagero_machine::worker::routes::keep_routes_updated;
-use kagero_machine::worker::termination_watcher::{Collaborators, TerminationWatcher};
+use kagero_local_pods::policies::PolicyEnforcer;
+use kagero_local_pods::services;
+use kagero_local_pods::services::ServiceProxy;
+use kagero_local_pods::worker::agent::public_addresses;
+use kagero_local_pods::worker::planned_stop::PlannedStop;
+use kagero_local_pods::worker::routes::keep_routes_updated;
+use kagero_local_pods::worker::termination_watcher::{Collaborators, TerminationWatcher};
 use kagero_protocol::messages::{SnapshotStatus, Submit};
 use kagero_raft::{ClusterId, PeerId};
 use kagero_records::vitals::IngressTrouble;
+use kagero_replica::metrics::{MachineMetrics, QuotaMetrics};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::LeaderListener;
+use kagero_replica::replica::{Replica, StoreHandle};
 use kagero_store::View;
 use tokio::sync::watch;
 
@@ -70,7 +70,7 @@ pub(super) fn follow_public_addresses(
         Some(Vec::new())
     };
     let (cloud, agent) = (env.cloud.clone(), actors.agent.clone());
-    kagero_env::task::spawn(public_addresses::follow(configured, cloud, agent));
+    kagero_interfaces::task::spawn(public_addresses::follow(configured, cloud, agent));
 }
 
 /// Starts the actor that applies the operator's manifests.
@@ -194,7 +194,7 @@ pub(super) fn start_signers(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     };
-    kagero_env::task::spawn(secrets.run());
+    kagero_interfaces::task::spawn(secrets.run());
     let signer = CertificateSigner {
         cluster_view,
         network: env.network.clone(),
@@ -203,7 +203,7 @@ pub(super) fn start_signers(
         entropy: env.entropy.clone(),
         workers: env.workers.clone(),
     };
-    kagero_env::task::spawn(signer.run());
+    kagero_interfaces::task::spawn(signer.run());
 }
 
 /// Starts the actor that watches for this machine's termination notice, and the task that compares it with the voters'.
@@ -212,7 +212,7 @@ pub(super) fn watch_termination(
     env: &Env,
     options: &Options,
     has_unsaved_volumes: Rc<dyn Fn() -> bool>,
-    ingress: kagero_machine::ingress::Handle,
+    ingress: kagero_local_pods::ingress::Handle,
 ) {
     let (leader_session, membership) = (&actors.leader_session, &actors.membership);
     let cluster_view = actors.cluster_view.clone();
@@ -240,7 +240,7 @@ pub(super) fn watch_termination(
         entropy: env.entropy.clone(),
     };
     watcher.start();
-    kagero_env::task::spawn(planned_stop.run());
+    kagero_interfaces::task::spawn(planned_stop.run());
 }
 
 /// Starts copying a small part of the cluster's state from the Raft members. The copying runs while this node is not a
@@ -289,9 +289,9 @@ pub(super) fn start_pod_network(
         entropy: env.entropy.clone(),
         process_memory_bytes: options.process_memory_bytes,
     });
-    kagero_env::task::spawn(services.run());
+    kagero_interfaces::task::spawn(services.run());
     let routes = keep_routes_updated(new_replica(), node.to_owned(), env.data_plane.clone());
-    kagero_env::task::spawn(routes);
+    kagero_interfaces::task::spawn(routes);
     let policies = PolicyEnforcer::new(
         node.to_owned(),
         new_replica(),
@@ -300,6 +300,6 @@ pub(super) fn start_pod_network(
         options.process_memory_bytes,
     );
     let blocked_sites = policies.blocked_sites();
-    kagero_env::task::spawn(policies.run());
+    kagero_interfaces::task::spawn(policies.run());
     Some(blocked_sites)
 }

@@ -2,14 +2,14 @@
 
 use std::rc::Rc;
 
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::Env;
-use kagero_env::repositories::Engine;
-use kagero_env::task::spawn;
+use kagero_distribution::registry::backups::ImageBackups;
 use kagero_epochs::archive::Archive;
-use kagero_keeping::registry::backups::ImageBackups;
-use kagero_machine::worker::agent::storage::AvoidFolders;
+use kagero_interfaces::Env;
+use kagero_interfaces::repositories::Engine;
+use kagero_interfaces::task::spawn;
+use kagero_local_pods::worker::agent::storage::AvoidFolders;
 use kagero_raft::PeerId;
+use kagero_replica::replica::StoreHandle;
 use kagero_volumes::backup::depot::{Depots, read_from};
 use kagero_volumes::backup::failures::Failures;
 use kagero_volumes::backup::former_key::FormerKey;

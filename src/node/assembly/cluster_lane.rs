@@ -3,19 +3,19 @@
 use std::rc::Rc;
 
 use actix::prelude::*;
-use kagero_actors::server::{PeerPort, PeerRouter, PodStreams};
-use kagero_cluster::raft::peer::{PeerListeners, RaftPeer};
-use kagero_cluster::raft::transport::RaftTransport;
-use kagero_cluster::rpc::RpcClient;
-use kagero_env::frames::Budget;
-use kagero_env::lanes::{LaneEnv, OnLane};
-use kagero_env::signer::Signer;
+use kagero_distribution::follow::service::FollowerService;
+use kagero_distribution::sharing::BlobServer;
 use kagero_epochs::membership::workers::{CallQueue, RevocationCache, WorkerService};
 use kagero_images::BlobCache;
-use kagero_keeping::follow::service::FollowerService;
-use kagero_keeping::sharing::BlobServer;
+use kagero_interfaces::frames::Budget;
+use kagero_interfaces::lanes::{LaneEnv, OnLane};
+use kagero_interfaces::signer::Signer;
+use kagero_peer_port::server::{PeerPort, PeerRouter, PodStreams};
 use kagero_protocol::dial::PeerIntroduction;
 use kagero_protocol::inquiry::Question;
+use kagero_replica::raft::peer::{PeerListeners, RaftPeer};
+use kagero_replica::raft::transport::RaftTransport;
+use kagero_replica::rpc::RpcClient;
 use kagero_volumes::backup::remote::Lender;
 
 use super::port::Port;
@@ -76,7 +76,7 @@ pub(super) async fn start(
             router,
         };
         let blobs = BlobServer::new(blob_cache, port.workers.clone(), port.budget.clone());
-        kagero_env::task::spawn(port.serve_all(listener, lender, monitor, blobs));
+        kagero_interfaces::task::spawn(port.serve_all(listener, lender, monitor, blobs));
         Ok(())
     });
     started.await

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 
 use kagero_agent::NodeInfo;
-use kagero_env::Env;
+use kagero_interfaces::Env;
 use kagero_pod_network::{IpFamily, Ranges};
 use kagero_protocol::wire::Contact;
 use kagero_resource::cache::nodes::NO_RUNTIME;

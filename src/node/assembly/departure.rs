@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use kagero_cluster::replica::StoreHandle;
 use kagero_epochs::membership::leadership_transfer::{Leaving, SetLeaving};
-use kagero_machine::worker::agent::halt::{GetUnfinishedHalt, HaltPods};
-use kagero_machine::worker::session::assigning::IsDrained;
-use kagero_machine::worker::session::notices::{GetCloudDeadline, Shutdown};
-use kagero_machine::worker::session::{GetCurrentLeader, TerminationNotice};
+use kagero_local_pods::worker::agent::halt::{GetUnfinishedHalt, HaltPods};
+use kagero_local_pods::worker::session::assigning::IsDrained;
+use kagero_local_pods::worker::session::notices::{GetCloudDeadline, Shutdown};
+use kagero_local_pods::worker::session::{GetCurrentLeader, TerminationNotice};
 use kagero_protocol::departure::{Departure, Effect, Observation, Progress, Step};
 use kagero_protocol::registration::decode_registered_node;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::cache::shutdown::is_drained;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};

@@ -5,14 +5,11 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_api::store_service::StoreService;
-use kagero_cluster::mailbox::Mailbox;
-use kagero_cluster::raft::peer::LeaderListener;
-use kagero_cluster::replica::StoreHandle;
 use kagero_control::{Bootstrap, RootCa, VersionSetting, controllers};
-use kagero_env::Env;
-use kagero_env::lanes::{Lane, LaneEnv, Lanes, OnLane};
-use kagero_env::signer::Signer;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::Env;
+use kagero_interfaces::lanes::{Lane, LaneEnv, Lanes, OnLane};
+use kagero_interfaces::signer::Signer;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_leader::controllers::ControllerHost;
 use kagero_leader::dispatcher::Dispatcher;
 use kagero_leader::informer::{CacheReader, GetCache, Informer};
@@ -21,6 +18,9 @@ use kagero_leader::machines::MachineKeeper;
 use kagero_leader::outside_metrics::{MetricsClient, MetricsReader};
 use kagero_leader::relay::Relay;
 use kagero_leader::scheduler::Scheduler;
+use kagero_replica::mailbox::Mailbox;
+use kagero_replica::raft::peer::LeaderListener;
+use kagero_replica::replica::StoreHandle;
 use tokio::sync::watch;
 
 use super::wiring::{CONTROL_FEED_INTERVAL, Wiring};
@@ -162,9 +162,9 @@ impl Control {
 fn root_ca(signer: Signer) -> RootCa {
     let (sender, authorities) = watch::channel(signer.authorities());
     if authorities.borrow().is_some() {
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             while !sender.is_closed() {
-                kagero_env::timers::sleep(SECRET_CHECK_INTERVAL).await;
+                kagero_interfaces::timers::sleep(SECRET_CHECK_INTERVAL).await;
                 sender.send_replace(signer.authorities());
             }
         });

@@ -15,16 +15,8 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
 use kagero_apply::manifests::Manifest;
-use kagero_cluster::metrics::RaftMetrics;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::RaftPeer;
-use kagero_cluster::replica::StoreHandle;
-use kagero_cluster::rpc::RpcClient;
 use kagero_control::machines::MachineOptions;
-use kagero_env::Env;
-use kagero_env::audit::AuditLog;
-use kagero_env::lanes::{Lane, LaneEnded};
-use kagero_env::objects::ObjectsError;
+use kagero_distribution::history::History;
 use kagero_epochs::archive::guard::Guarded;
 use kagero_epochs::archive::ownership::ArchiveOwner;
 use kagero_epochs::archive::snapshots::SaveNow;
@@ -35,17 +27,25 @@ use kagero_epochs::membership::joiner::Joiner;
 use kagero_epochs::membership::joiner::apis::FindReplicas;
 use kagero_epochs::membership::leadership_transfer::{Leaving, SetLeaving};
 use kagero_http::Login;
-use kagero_keeping::history::History;
-use kagero_machine::addresses::{AddressKeeper, publish_settings};
-use kagero_machine::ingress;
-use kagero_machine::ingress::IngressOptions;
-use kagero_machine::worker::agent::NodeAgent;
-use kagero_machine::worker::agent::storage::ReportDrivers;
-use kagero_machine::worker::device_amounts;
-use kagero_machine::worker::node_warnings::NodeWarnings;
-use kagero_machine::worker::session::LeaderSession;
+use kagero_interfaces::Env;
+use kagero_interfaces::audit::AuditLog;
+use kagero_interfaces::lanes::{Lane, LaneEnded};
+use kagero_interfaces::objects::ObjectsError;
+use kagero_local_pods::addresses::{AddressKeeper, publish_settings};
+use kagero_local_pods::ingress;
+use kagero_local_pods::ingress::IngressOptions;
+use kagero_local_pods::worker::agent::NodeAgent;
+use kagero_local_pods::worker::agent::storage::ReportDrivers;
+use kagero_local_pods::worker::device_amounts;
+use kagero_local_pods::worker::node_warnings::NodeWarnings;
+use kagero_local_pods::worker::session::LeaderSession;
 use kagero_protocol::messages::Watch;
 use kagero_raft::{self as raft, PeerId, Role};
+use kagero_replica::metrics::RaftMetrics;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::RaftPeer;
+use kagero_replica::replica::StoreHandle;
+use kagero_replica::rpc::RpcClient;
 use kagero_resource::PodSecurity;
 use kagero_store::HistoryBounds;
 use rand::RngCore;
@@ -360,7 +360,7 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
         entropy: env.entropy.clone(),
     };
     if let Some(devices) = &parts.devices {
-        kagero_env::task::spawn(device_amounts::publish(
+        kagero_interfaces::task::spawn(device_amounts::publish(
             options.name.clone(),
             devices.clone(),
             replica.clone(),
@@ -368,7 +368,7 @@ async fn assemble(mut env: Env, options: Options, mut parts: Parts) -> Result<No
         ));
     }
     if options.ingress.is_none() {
-        kagero_env::task::spawn(ingress::withdraw(
+        kagero_interfaces::task::spawn(ingress::withdraw(
             options.name.clone(),
             replica.clone(),
             submit.clone(),

@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use kagero_env::Env;
-use kagero_env::lanes::{Lane, LaneEnv, Lanes, OnLane};
-use kagero_env::network::Listener;
+use kagero_interfaces::Env;
+use kagero_interfaces::lanes::{Lane, LaneEnv, Lanes, OnLane};
+use kagero_interfaces::network::Listener;
 
 use super::StartError;
 use super::contact::listen_error_mapper;

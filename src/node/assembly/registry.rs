@@ -7,18 +7,18 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use actix::Actor;
-use kagero_cluster::rpc::RpcClient;
-use kagero_env::Env;
-use kagero_env::lanes::OnLane;
+use kagero_distribution::registry::Registry;
+use kagero_distribution::registry::backups::ImageBackups;
+use kagero_distribution::registry::image_service::ImageService;
+use kagero_distribution::sharing::BlobClient;
 use kagero_epochs::archive::Archive;
 use kagero_http::{serve_pulls, serve_registry};
 use kagero_images::{BlobCache, Blobs};
-use kagero_keeping::registry::Registry;
-use kagero_keeping::registry::backups::ImageBackups;
-use kagero_keeping::registry::image_service::ImageService;
-use kagero_keeping::sharing::BlobClient;
-use kagero_machine::worker::agent::pushed_images::{PullPort, UsePullPort};
+use kagero_interfaces::Env;
+use kagero_interfaces::lanes::OnLane;
+use kagero_local_pods::worker::agent::pushed_images::{PullPort, UsePullPort};
 use kagero_protocol::blob_sharing::Holder;
+use kagero_replica::rpc::RpcClient;
 
 use super::contact::listen_error_mapper;
 use super::{NodeActors, Options, StartError};
@@ -65,12 +65,12 @@ pub(super) async fn start(
     }
     let served = Rc::clone(&registry);
     let port = PullPort::new(env.network.clone(), move |listener| {
-        kagero_env::task::spawn(serve_pulls(listener, Rc::clone(&served)));
+        kagero_interfaces::task::spawn(serve_pulls(listener, Rc::clone(&served)));
     });
     actors
         .agent
         .do_send(UsePullPort(OnLane::new(Rc::new(port))));
-    kagero_env::task::spawn(Rc::clone(&registry).run_garbage_collection());
+    kagero_interfaces::task::spawn(Rc::clone(&registry).run_garbage_collection());
     Ok((service, Some(registry)))
 }
 
@@ -83,7 +83,7 @@ pub(super) fn replicate(
     let (registry, archive) = (registry?, env.objects.clone().map(Archive::new));
     let own = actors.archive_owner.as_ref().map(|it| it.archive.clone());
     let backups = archive.map(|archive| ImageBackups::new(archive, own, Rc::clone(registry)));
-    kagero_env::task::spawn(Rc::clone(registry).replicate(backups.clone()));
+    kagero_interfaces::task::spawn(Rc::clone(registry).replicate(backups.clone()));
     backups
 }
 
@@ -106,7 +106,7 @@ async fn listen(env: &Env, port: u16, registry: &Rc<Registry>) -> Result<(), Sta
     for (host, may_be_absent) in [("127.0.0.1", false), ("[::1]", true)] {
         let address = format!("{host}:{port}");
         match env.network.listen_for_clients(&address).await {
-            Ok(listener) => drop(kagero_env::task::spawn(serve_registry(
+            Ok(listener) => drop(kagero_interfaces::task::spawn(serve_registry(
                 listener,
                 Rc::clone(registry),
             ))),

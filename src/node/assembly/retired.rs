@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-use kagero_env::Env;
-use kagero_env::lanes::{Lanes, OneThread};
-use kagero_env::objects::Objects;
+use kagero_interfaces::Env;
+use kagero_interfaces::lanes::{Lanes, OneThread};
+use kagero_interfaces::objects::Objects;
 use kagero_leader::manifests::follow::Repository;
-use kagero_machine::addresses::AddressOptions;
-use kagero_machine::ingress;
+use kagero_local_pods::addresses::AddressOptions;
+use kagero_local_pods::ingress;
 use kagero_resource::cache::addresses::Settings;
 use kagero_settings::values::PublicAddress;
 

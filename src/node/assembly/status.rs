@@ -2,14 +2,14 @@
 //! machines stopped, or why there is no cluster.
 
 use actix::prelude::*;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
 use kagero_epochs::disk::copy_writer::CopyWriter;
 use kagero_epochs::disk::risk;
 use kagero_epochs::membership::joiner::Joiner;
 use kagero_epochs::membership::joiner::standing::GetStanding;
 use kagero_protocol::errors::no_cluster;
 use kagero_protocol::messages::{ClusterStatus, DescribeCluster};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::Status;
 use tokio::sync::watch;
 

@@ -4,14 +4,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kagero_cluster::raft::peer::snapshot::encode;
-use kagero_cluster::raft::peer::state_copy::{Retire, StateCopy};
-use kagero_cluster::replica::StoreHandle;
 use kagero_epochs::archive::Header;
 use kagero_epochs::membership::hand_over::hand_over;
 use kagero_epochs::membership::joiner::standing::BeginStop;
 use kagero_epochs::membership::restart_turn::wait_at_gate;
 use kagero_raft::ClusterId;
+use kagero_replica::raft::peer::snapshot::encode;
+use kagero_replica::raft::peer::state_copy::{Retire, StateCopy};
+use kagero_replica::replica::StoreHandle;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use actix::Recipient;
-use kagero_cluster::replica::Replica;
-use kagero_env::Env;
+use kagero_interfaces::Env;
 use kagero_protocol::messages::Submit;
+use kagero_replica::replica::Replica;
 use kagero_volumes::backup::depot::Depots;
 use kagero_volumes::folders;
 

@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use actix::prelude::*;
-use kagero_env::Env;
-use kagero_env::devices::Devices;
+use kagero_interfaces::Env;
+use kagero_interfaces::devices::Devices;
 use kagero_leader::informer::GetCache;
 use kagero_leader::monitor::{self, Monitor, Receivers};
-use kagero_machine::ingress;
-use kagero_machine::worker::agent::space::MeasureSpace;
+use kagero_local_pods::ingress;
+use kagero_local_pods::worker::agent::space::MeasureSpace;
 use kagero_records::vitals::{IngressTrouble, Vitals};
 use kagero_volumes::backup::failures::Failures;
 use tokio::sync::watch;

@@ -27,13 +27,13 @@ use std::time::Duration;
 
 use actix::Addr;
 use bytes::Bytes;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_env::entropy::Entropy;
-use kagero_env::network::Network;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::Network;
 use kagero_protocol::dial::dial_to_follow;
 use kagero_protocol::wire::{FromDialler, FromListener};
 use kagero_protocol::workers::StateUpdatePart;
 use kagero_raft::ClusterId;
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::{Operation, Record, Store, View};
 use rand::Rng;
 use tokio::sync::watch;
@@ -123,7 +123,7 @@ impl Follower {
     /// Starts the task, which runs until the node stops. Returns a channel with the newest received state.
     pub fn start(self) -> watch::Receiver<Option<View>> {
         let (publisher, receiver) = watch::channel(None);
-        kagero_env::task::spawn(self.run(publisher));
+        kagero_interfaces::task::spawn(self.run(publisher));
         receiver
     }
 

@@ -15,13 +15,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Addr;
-use kagero_cluster::metrics::{ClusterMetrics, MachineMetrics};
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::rpc::RpcClient;
-use kagero_env::clock::Clock;
-use kagero_env::task::spawn;
-use kagero_env::timers;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::task::spawn;
+use kagero_interfaces::timers;
 use kagero_protocol::wire::Answer;
+use kagero_replica::metrics::{ClusterMetrics, MachineMetrics};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::rpc::RpcClient;
 use serde::Serialize;
 use tokio::sync::watch;
 

@@ -15,9 +15,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError};
+use kagero_interfaces::objects::{OPERATION_DECRYPT, Objects, ObjectsError};
 use kagero_raft::ClusterId;
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::Store;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};

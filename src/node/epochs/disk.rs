@@ -13,16 +13,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kagero_cluster::disk_link::DiskLink;
-use kagero_cluster::raft::peer::snapshot::encode;
-use kagero_cluster::raft::peer::state_copy::StateCopy;
-use kagero_env::entropy::Entropy;
-use kagero_env::network::Network;
-use kagero_env::objects::{Objects, ObjectsError};
-use kagero_env::state_files::{JournalFolder, ReservedFiles};
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::Network;
+use kagero_interfaces::objects::{Objects, ObjectsError};
+use kagero_interfaces::state_files::{JournalFolder, ReservedFiles};
 use kagero_protocol::registration::registered_nodes;
 use kagero_protocol::standing::{Backing, CopyInfo, Members, Memory, Remembered};
 use kagero_raft::Position;
+use kagero_replica::disk_link::DiskLink;
+use kagero_replica::raft::peer::snapshot::encode;
+use kagero_replica::raft::peer::state_copy::StateCopy;
 use tokio::sync::Mutex;
 
 use self::owners::{journal_writers, with_owners};

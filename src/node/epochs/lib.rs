@@ -3,7 +3,7 @@
 //! | where the state is | kept by | brought back by |
 //! |---|---|---|
 //! | in the members' memory | [`membership`] replaces lost voters | [`recovery`], after the loss of a majority |
-//! | in a member's journal | `kagero_cluster::journal` | [`recovery`] or [`membership::joiner`], after crashes |
+//! | in a member's journal | `kagero_replica::journal` | [`recovery`] or [`membership::joiner`], after crashes |
 //! | on a member's disk | [`disk`] | [`membership::joiner`], after all were off |
 //! | in an object store | [`archive`] | [`membership::joiner`], after the loss of all machines |
 //!

@@ -18,16 +18,9 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::join_all;
-use kagero_cluster::epoch::recovery_record;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::RaftPeer;
-use kagero_cluster::raft::peer::recovery::GetRaftSummary;
-use kagero_cluster::replica::StoreHandle;
-use kagero_cluster::rpc as client;
-use kagero_cluster::rpc::{RpcClient, RpcError};
-use kagero_env::clock::Clock;
-use kagero_env::cloud::Cloud;
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::cloud::Cloud;
+use kagero_interfaces::entropy::Entropy;
 use kagero_protocol::current_leader::GetCurrentLeader;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::{Recover, Recovery, RecoveryRecord};
@@ -38,6 +31,13 @@ use kagero_raft::{
     ClusterId, Configuration, PeerId, Position, ProcessInfo, RaftSummary, RecoveryPlan,
     RecoveryRefused, RecoveryReport, plan_recovery,
 };
+use kagero_replica::epoch::recovery_record;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::RaftPeer;
+use kagero_replica::raft::peer::recovery::GetRaftSummary;
+use kagero_replica::replica::StoreHandle;
+use kagero_replica::rpc as client;
+use kagero_replica::rpc::{RpcClient, RpcError};
 use kagero_resource::Status;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::request::time;

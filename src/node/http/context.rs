@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix::{Message, Recipient};
 use kagero_api::webhooks::Webhooks;
-use kagero_env::worker_threads::{LONG_BYTES_MIN, Panicked, catch_panic};
+use kagero_interfaces::worker_threads::{LONG_BYTES_MIN, Panicked, catch_panic};
 use kagero_protocol::inquiry::AskLeader;
 use kagero_protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
 use kagero_resource::bound_objects::BoundMetadataCache;
@@ -92,7 +92,7 @@ pub struct Extras {
     /// The setting `image-quota`.
     pub image_bytes_max: Option<u64>,
     /// With it, the node stores its program as an image on request.
-    pub program: Option<kagero_keeping::registry::PackProgram>,
+    pub program: Option<kagero_distribution::registry::PackProgram>,
 }
 
 impl Deref for Context {

@@ -22,7 +22,7 @@ mod streams;
 mod transport;
 
 #[cfg(doc)]
-use kagero_env::network::Listener;
+use kagero_interfaces::network::Listener;
 
 pub use app::app;
 pub use auth::login::{Login, LoginRules};

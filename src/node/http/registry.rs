@@ -20,10 +20,10 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kagero_env::local_client::LocalClient;
-use kagero_env::network::Listener;
+use kagero_distribution::registry::{BlobStream, MANIFEST_BYTES_MAX, Registry, invalid, not_found};
 use kagero_images::{Digest, Reference, Version};
-use kagero_keeping::registry::{BlobStream, MANIFEST_BYTES_MAX, Registry, invalid, not_found};
+use kagero_interfaces::local_client::LocalClient;
+use kagero_interfaces::network::Listener;
 use kagero_resource::Status;
 use kagero_resource::limits::shorten_message;
 use serde::Deserialize;
@@ -92,7 +92,7 @@ async fn serve(mut listener: Box<dyn Listener>, registry: Rc<Registry>, takes_pu
         let registry = Rc::clone(&registry);
         let service =
             service_fn(move |request| respond(Rc::clone(&registry), client, takes_pushes, request));
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let _permit = permit;
             let mut server = http1::Builder::new();
             // Setting a timer makes hyper close a connection that sends no request for 30 s.

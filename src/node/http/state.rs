@@ -4,13 +4,13 @@ use std::rc::Rc;
 
 use actix::Recipient;
 use kagero_api::admission::Admission;
-use kagero_env::audit::AuditLog;
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::lanes::OnLane;
-use kagero_env::memory::Memory;
-use kagero_env::signer::Signer;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::audit::AuditLog;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::lanes::OnLane;
+use kagero_interfaces::memory::Memory;
+use kagero_interfaces::signer::Signer;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::messages::{
     DescribeCluster, GetView, MeasureCluster, OpenLog, Recover, Submit, Watch,
 };

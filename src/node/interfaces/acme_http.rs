@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::header::RETRY_AFTER;
 use hyper::{Request, Response};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
-use kagero_outbound::{Client, ProxyRule, client_builder, retry_after};
+use kagero_http_client::{Client, ProxyRule, client_builder, retry_after};
 
 /// The most bytes in the bodies of all responses together. Let's Encrypt allows 100 hosts, and each needs a few KiB.
 const ORDER_BYTES_MAX: usize = 2 << 20;

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_outbound::{Client, ProxyRule, client_builder};
+use kagero_http_client::{Client, ProxyRule, client_builder};
 use kagero_resource::limits::shorten_message;
 use kagero_trust::{IssuerKeys, VerifyError};
 use reqwest::Certificate;

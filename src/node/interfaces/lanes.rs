@@ -8,7 +8,7 @@ mod watchdog;
 use std::io;
 use std::rc::Rc;
 
-pub use kagero_io::task::Portable;
+pub use kagero_transport::task::Portable;
 pub use on_lane::{LaneEnded, OnLane};
 pub use threads::{Threads, runtime};
 

@@ -1,7 +1,7 @@
 //! The traits through which the program uses its environment, and their production implementations. The simulator has
 //! its own implementations of these traits.
 //!
-//! Container runtimes and buckets are in `kagero_host`. What commands need too is in `kagero_io` and `kagero_cloud`.
+//! Container runtimes and buckets are in `kagero_linux`. What commands need too is in `kagero_transport` and `kagero_cloud`.
 //! Only these four crates open sockets, read clocks and draw random numbers for the actors and the API.
 
 pub mod acme_http;
@@ -43,8 +43,8 @@ pub mod worker_threads;
 use std::rc::Rc;
 
 #[doc(hidden)]
-pub use kagero_io::test_ports;
-pub use kagero_io::{
+pub use kagero_transport::test_ports;
+pub use kagero_transport::{
     clock, connection_limiter, entropy, exec, frames, memory, network, task, tcp, timers, tls,
 };
 

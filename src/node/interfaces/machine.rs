@@ -8,8 +8,8 @@ use std::sync::{LazyLock, Once};
 
 use kagero_agent::{Resource as NodeResource, Supply, Usage};
 #[cfg(any(test, feature = "testing"))]
-pub use kagero_io::machine::FakeMachine;
-pub use kagero_io::machine::Machine;
+pub use kagero_transport::machine::FakeMachine;
+pub use kagero_transport::machine::Machine;
 use procfs::process::Process;
 use procfs::{
     CpuTime, Current, CurrentSI, KernelStats, LoadAverage, Meminfo, ProcError, ProcResult,

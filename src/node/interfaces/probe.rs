@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use hyper::header::{ACCEPT, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use hyper::{Request, Response};
 use kagero_agent::{HttpCheck, Verdict};
-use kagero_outbound::{header_value, http1_handshake, http2_builder, unverified_tls_config};
+use kagero_http_client::{header_value, http1_handshake, http2_builder, unverified_tls_config};
 use kagero_resource::urls;
 use rustls::pki_types::ServerName;
 use tokio::io::AsyncReadExt;

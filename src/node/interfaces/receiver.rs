@@ -5,7 +5,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kagero_outbound::{Client, ProxyRule, client_builder, retry_after};
+use kagero_http_client::{Client, ProxyRule, client_builder, retry_after};
 use serde_json::Value;
 use url::Url;
 

@@ -31,7 +31,7 @@ use std::{fs, io};
 use kagero_agent::bounds::PATH_BYTES_MAX;
 use kagero_agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeContent};
 use kagero_csi::volumes::PODS_FOLDER;
-pub use kagero_io::task::run_blocking;
+pub use kagero_transport::task::run_blocking;
 use rustix::fs::statvfs;
 use tokio::sync::Semaphore;
 

@@ -13,15 +13,15 @@ use actix::Recipient;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::{Replica, StateUpdate, StoreHandle};
-use kagero_cluster::task_budget::spend;
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::signer::Signer;
-use kagero_env::timers;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::signer::Signer;
+use kagero_interfaces::timers;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::messages::Submit;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::{Replica, StateUpdate, StoreHandle};
+use kagero_replica::task_budget::spend;
 use kagero_resource::account_token::{
     ACCOUNT_NAME_ANNOTATION, Claims, LIFETIME_SECONDS_MAX, TOKEN_SECRET_TYPE, TokenParams,
 };
@@ -235,10 +235,10 @@ mod tests {
     use std::rc::Rc;
 
     use actix::Actor;
-    use kagero_cluster::testing::secured::{SecretOnlyNetwork, WriteRecorder};
-    use kagero_cluster::testing::store;
-    use kagero_env::clock::SystemClock;
+    use kagero_interfaces::clock::SystemClock;
     use kagero_raft::{PeerId, Role};
+    use kagero_replica::testing::secured::{SecretOnlyNetwork, WriteRecorder};
+    use kagero_replica::testing::store;
     use kagero_store::Store;
     use tokio::sync::mpsc;
 

@@ -10,9 +10,9 @@
 //! because no other process has the pod's spec.
 
 use k8s_openapi::api::core::v1::{Namespace, Pod, PodStatus};
-use kagero_cluster::epoch::initial_state::{InitialPods, revision};
 use kagero_control::{OwnerState, owner_state};
 use kagero_protocol::node_messages::HeldPod;
+use kagero_replica::epoch::initial_state::{InitialPods, revision};
 use kagero_resource::cache::pods;
 use kagero_resource::kinds::registry;
 use kagero_resource::plan::codec;
@@ -197,10 +197,10 @@ pub(super) fn put_if_unchanged(
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::epoch::initial_state::{
+    use kagero_interfaces::entropy::Entropy;
+    use kagero_replica::epoch::initial_state::{
         EpochTransition, InitialState, initial_state_writes,
     };
-    use kagero_env::entropy::Entropy;
     use kagero_store::{Command, Outcome, ProposalId, Store};
 
     use super::*;

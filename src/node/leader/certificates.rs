@@ -12,14 +12,14 @@ use std::time::{Duration, SystemTime};
 use actix::Recipient;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::{Objects, Replica, StoreHandle};
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::network::Network;
-use kagero_env::timers;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::Network;
+use kagero_interfaces::timers;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::messages::Submit;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::{Objects, Replica, StoreHandle};
 use kagero_resource::rbac::{ADMINS, MASTERS};
 use kagero_resource::request::{INTERNAL_USER_PREFIX, time};
 use kagero_resource::{CLIENT_SIGNER, ObjectKey, PatchType, ResourceName, Verb, Writer};
@@ -235,10 +235,10 @@ fn issue_certificate(
 #[cfg(test)]
 mod tests {
     use actix::prelude::*;
-    use kagero_cluster::testing::secured::{SecretOnlyNetwork, WriteRecorder};
-    use kagero_cluster::testing::store;
-    use kagero_env::clock::SystemClock;
+    use kagero_interfaces::clock::SystemClock;
     use kagero_raft::{PeerId, Role};
+    use kagero_replica::testing::secured::{SecretOnlyNetwork, WriteRecorder};
+    use kagero_replica::testing::store;
     use kagero_store::Store;
     use kagero_trust::ClusterSecret;
     use tokio::sync::mpsc;

@@ -4,7 +4,7 @@
 //! The monitor cannot know which of the two clocks is wrong. Its result is only reported, and changes no behaviour.
 
 use jiff::Timestamp;
-use kagero_cluster::metrics::ClusterMetrics;
+use kagero_replica::metrics::ClusterMetrics;
 use serde_json::{Value, json};
 
 /// A difference above this many seconds is reported. Authentication tokens keep working until the difference is twice

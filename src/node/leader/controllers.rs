@@ -25,9 +25,9 @@ use event_sweep::{SWEEP_DELAY, SWEEP_INTERVAL};
 use kagero_control::{
     Controller, EventFilter, EventTtl, OUTCOME_WRITES_MAX, WorkQueue, pod_events,
 };
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::worker_threads::{WorkerThreads, catch_panic};
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::worker_threads::{WorkerThreads, catch_panic};
 use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use kagero_resource::cache::Change;
 use kagero_resource::cache::trial::Vouchers;

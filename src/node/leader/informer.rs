@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use backlog::Backlog;
-use kagero_cluster::cache_lag::CacheLag;
-use kagero_env::allocator::release_memory;
-use kagero_env::memory::Memory;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::allocator::release_memory;
+use kagero_interfaces::memory::Memory;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership};
 use kagero_raft::Term;
+use kagero_replica::cache_lag::CacheLag;
 use kagero_resource::Cache;
 use kagero_resource::cache::{AppliedChanges, Change, Filling, PodRelease};
 use kagero_store::{Event, View};

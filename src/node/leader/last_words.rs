@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use collector::{Collector, Moment, Read};
-use kagero_cluster::metrics::QuotaMetrics;
-use kagero_cluster::raft::peer::Propose;
-use kagero_cluster::raft::state_quota::WriteOrigin;
-use kagero_env::clock::Clock;
+use kagero_interfaces::clock::Clock;
 use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership, OpenLog};
 use kagero_raft::Term;
 use kagero_records::last_words::Tail;
+use kagero_replica::metrics::QuotaMetrics;
+use kagero_replica::raft::peer::Propose;
+use kagero_replica::raft::state_quota::WriteOrigin;
 use kagero_store::{Operation, Outcome, Revision, Transaction};
 
 /// A node has sent a log, or has failed to.

@@ -15,15 +15,15 @@ use std::time::Duration;
 use actix::prelude::*;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use kagero_cluster::metrics::MachineMetrics;
 use kagero_control::machines::{
     Fleet, FleetSnapshot, Ledger, Machine, MachineOptions, Order, PendingPods, Power, StartAnswer,
     delete_node, unready_nodes,
 };
-use kagero_env::clock::Clock;
-use kagero_env::cloud::{Cloud, CloudError};
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::cloud::{Cloud, CloudError};
+use kagero_interfaces::entropy::Entropy;
 use kagero_protocol::messages::Submit;
+use kagero_replica::metrics::MachineMetrics;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Request};
@@ -433,7 +433,7 @@ impl Actor for MachineKeeper {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        kagero_cluster::periodic::every(ctx, TICK, Self::tick);
+        kagero_replica::periodic::every(ctx, TICK, Self::tick);
     }
 }
 

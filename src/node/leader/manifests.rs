@@ -18,12 +18,12 @@ use kagero_apply::Merged;
 use kagero_apply::manifests::record::Record;
 use kagero_apply::manifests::{MARKER_NAMESPACE, marker_key};
 pub use kagero_apply::manifests::{Manifest, ManifestError, file, record, tree};
-use kagero_cluster::raft::peer::{GetStatus, RaftPeer};
 use kagero_control::{EventSource, Level, event};
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::network::Network;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::Network;
 use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
+use kagero_replica::raft::peer::{GetStatus, RaftPeer};
 use kagero_resource::request::time;
 use kagero_resource::{Status, Verb};
 use kagero_store::View;
@@ -138,7 +138,7 @@ impl Dependencies {
         let epoch = cluster.epoch;
         let marker = marker_name(epoch);
         let began_with_recovery =
-            kagero_cluster::epoch::recovery_record::find(&view, epoch).is_some();
+            kagero_replica::epoch::recovery_record::find(&view, epoch).is_some();
         if began_with_recovery {
             return;
         }

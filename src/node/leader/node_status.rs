@@ -5,8 +5,8 @@
 //! metrics, because it changes all the time.
 
 use kagero_agent::Resource;
-use kagero_cluster::metrics::ClusterMetrics;
 use kagero_protocol::node_messages::{FIRST_DESCRIPTION, NodeDescription};
+use kagero_replica::metrics::ClusterMetrics;
 use kagero_resource::ReportedVersion;
 use kagero_resource::cache::nodes::DISK_NEARLY_FULL;
 use serde_json::{Value, json};

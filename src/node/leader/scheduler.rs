@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kagero_cluster::epoch::initial_state::InitialState;
 use kagero_control::EventFilter;
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::worker_threads::{WorkerThreads, catch_panic};
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::worker_threads::{WorkerThreads, catch_panic};
 use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use kagero_replica::epoch::initial_state::InitialState;
 use kagero_resource::cache::storage::claims_of;
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status};

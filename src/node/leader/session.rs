@@ -14,19 +14,19 @@ use actix::prelude::*;
 use frames::{PART_BYTES, send_frames, split_into_frames};
 use guard::WorkerGuard;
 use jiff::Timestamp;
-use kagero_cluster::metrics::ClusterMetrics;
 use kagero_control::EventFilter;
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::frames::{Backoff, Outbox};
-use kagero_env::network::{Network, PeerRole};
 use kagero_epochs::membership::last_contact::NodeContact;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::frames::{Backoff, Outbox};
+use kagero_interfaces::network::{Network, PeerRole};
 use kagero_protocol::dial::{Connection, DialError, dial_for_session};
 use kagero_protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use kagero_protocol::node_messages::{HeldPod, NodeDescription, PodReport, WireMap, WirePod};
 use kagero_protocol::registration::{patch_pod_status, patch_status, remove_pod};
 use kagero_protocol::wire::{FromDialler, ToLeader, ToNode};
 use kagero_raft::{ClusterId, PeerId, Term};
+use kagero_replica::metrics::ClusterMetrics;
 use kagero_resource::ReportedVersion;
 use kagero_resource::{ObjectKey, Reply, Request, Status, limits};
 use listening::listen;
@@ -326,7 +326,11 @@ impl NodeSession {
                 let outbox = Rc::new(outbox);
                 self.connection = Rc::downgrade(&outbox);
                 let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
-                kagero_env::task::spawn(send_frames(receiver, outbox, self.target.name.clone()));
+                kagero_interfaces::task::spawn(send_frames(
+                    receiver,
+                    outbox,
+                    self.target.name.clone(),
+                ));
                 (self.outbox, self.opened_at) = (Some(sender), Instant::now());
                 self.send(ToNode::Open {
                     cluster: self.target.cluster,

@@ -8,15 +8,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::metrics::{QuotaMetrics, RefusedWrites};
-use kagero_cluster::periodic::every;
-use kagero_cluster::raft::state_quota::ALARM_NAMESPACE;
 use kagero_control::{EventSource, Level, event};
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
 use kagero_protocol::messages::{
     Applied, BecameLeader, LostLeadership, STATE_FULL_PERCENT, Submit,
 };
+use kagero_replica::metrics::{QuotaMetrics, RefusedWrites};
+use kagero_replica::periodic::every;
+use kagero_replica::raft::state_quota::ALARM_NAMESPACE;
 
 /// How often the leader checks the size of the state.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -143,8 +143,8 @@ impl Handler<LostLeadership> for StateAlarm {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::metrics::RaftMetrics;
-    use kagero_env::clock::SystemClock;
+    use kagero_interfaces::clock::SystemClock;
+    use kagero_replica::metrics::RaftMetrics;
     use kagero_resource::{Reply, Status, Verb};
     use kagero_store::View;
     use prometheus::Registry;

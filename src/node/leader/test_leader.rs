@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::epoch::initial_state::{EpochTransition, initial_state_writes};
 use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
+use kagero_replica::epoch::initial_state::{EpochTransition, initial_state_writes};
 use kagero_resource::cache::nodes::REGISTRAR;
 use kagero_resource::cache::split_key;
 use kagero_resource::kinds::registry::kinds;

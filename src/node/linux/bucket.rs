@@ -14,7 +14,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use kagero_env::objects::{LISTED_NAMES_MAX, Objects, ObjectsError, Pieces};
+use kagero_interfaces::objects::{LISTED_NAMES_MAX, Objects, ObjectsError, Pieces};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;

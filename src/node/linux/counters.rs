@@ -7,7 +7,7 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use kagero_containers::parse_field;
-use kagero_env::runtime::stats::{
+use kagero_interfaces::runtime::stats::{
     ContainerStats, Counters, Figure, Figures, FiguresByDevice, Stats,
 };
 use procfs::{CurrentSI, KernelStats};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use kagero_agent::{Resource, Supply, Usage};
 use kagero_containers::{Cgroup, enclosing_cgroup};
-use kagero_env::machine::{Machine, ThisMachine, memory_total_bytes};
+use kagero_interfaces::machine::{Machine, ThisMachine, memory_total_bytes};
 use prometheus::Registry;
 
 use crate::cgroup_usage;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use kagero_agent::Leases;
 use kagero_containers::{FenceProcess, FencedPods};
-use kagero_env::runtime::Fence;
+use kagero_interfaces::runtime::Fence;
 
 use crate::native::HELPER_SUBCOMMAND;
 

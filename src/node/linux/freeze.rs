@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kagero_env::runtime::{FreezeError, Frozen, FrozenContainers};
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::runtime::{FreezeError, Frozen, FrozenContainers};
+use kagero_interfaces::volumes::run_blocking;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{sleep, timeout};

@@ -2,7 +2,7 @@
 //! defaults.
 
 use kagero_agent::ContainerSpec;
-use kagero_env::runtime::StartError;
+use kagero_interfaces::runtime::StartError;
 
 /// Whether the image's user must be known before this container can start. That is so if the pod forbids root, or if it
 /// sets only a group (`:GROUP`).

@@ -14,16 +14,16 @@ use kagero_agent::{
     Supply, Volume,
 };
 use kagero_backoff::Backoff;
-use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use kagero_env::runtime::stats::Stats;
-use kagero_env::runtime::{
+use kagero_images::Neighbours;
+use kagero_interfaces::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_interfaces::runtime::stats::Stats;
+use kagero_interfaces::runtime::{
     ContainerRuntime, Fence, FreezeError, Frozen, FrozenContainers, Gate, GateError, Gateway,
     ListError, LogError, LogPieces, LogQuery, NetworkError, PullError, RemoveError, ResizeError,
     RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox, StopError,
     VersionError, VolumeError,
 };
-use kagero_env::volumes::VolumeStore;
-use kagero_images::Neighbours;
+use kagero_interfaces::volumes::VolumeStore;
 use kagero_records::image_facts::ImageFacts;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -115,7 +115,7 @@ impl LateRuntime {
 /// Passes on the present value, and each later one.
 fn relay<T: Clone + 'static>(mut from: watch::Receiver<T>, to: watch::Sender<T>) {
     from.mark_changed();
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         while from.changed().await.is_ok() {
             to.send_replace(from.borrow_and_update().clone());
         }
@@ -319,7 +319,7 @@ impl ContainerRuntime for LateRuntime {
 mod tests {
     use std::cell::Cell;
 
-    use kagero_env::runtime::NoRuntime;
+    use kagero_interfaces::runtime::NoRuntime;
 
     use super::*;
 

@@ -1,4 +1,4 @@
-//! The implementations of `kagero_env`'s traits that only a real machine needs: the three container runtimes, the pods'
+//! The implementations of `kagero_interfaces`'s traits that only a real machine needs: the three container runtimes, the pods'
 //! network, and buckets. The simulation does not compile this crate.
 
 pub mod bucket;

@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use kagero_env::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
-use kagero_env::volumes::run_blocking_with_permit;
+use kagero_interfaces::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
+use kagero_interfaces::volumes::run_blocking_with_permit;
 use serde::Deserialize;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -288,7 +288,7 @@ pub(super) fn stream(
     container_exit: impl Future<Output = ()> + 'static,
 ) -> LogPieces {
     let (sender, receiver) = mpsc::channel(LOG_PIECES_MAX);
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         let mut container_exit = std::pin::pin!(container_exit);
         let mut expects_more = reader.is_following();
         loop {

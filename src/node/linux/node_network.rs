@@ -17,9 +17,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use std::time::Duration;
 
 use kagero_agent::{PortMapping, SandboxSpec};
-use kagero_env::runtime::{Gateway, NetworkError, SandboxError};
-use kagero_env::timers;
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::runtime::{Gateway, NetworkError, SandboxError};
+use kagero_interfaces::timers;
+use kagero_interfaces::volumes::run_blocking;
 use kagero_pod_network::{
     Asker, Askers, Binding, HostPort, IpFamily, PodNetwork, Protocol, PublishError, Ranges,
     ServiceName,
@@ -157,7 +157,7 @@ impl NodeNetwork {
         }
     }
 
-    /// See [`kagero_env::runtime::ContainerRuntime::note_listed_addresses`]. The network need not be open yet.
+    /// See [`kagero_interfaces::runtime::ContainerRuntime::note_listed_addresses`]. The network need not be open yet.
     pub(super) fn note_listed_addresses(&self, addresses: Vec<IpAddr>) {
         *self.listed_addresses() = addresses;
     }
@@ -241,7 +241,7 @@ impl NodeNetwork {
             .map_err(io::Error::other)
     }
 
-    /// Implements [`ContainerRuntime::network_warning`](kagero_env::runtime::ContainerRuntime::network_warning).
+    /// Implements [`ContainerRuntime::network_warning`](kagero_interfaces::runtime::ContainerRuntime::network_warning).
     pub(super) fn warning(&self) -> watch::Receiver<Option<String>> {
         self.warning.subscribe()
     }
@@ -292,7 +292,7 @@ impl NodeNetwork {
     }
 }
 
-/// Implements [`ContainerRuntime::use_pod_range`](kagero_env::runtime::ContainerRuntime::use_pod_range) for a runtime with
+/// Implements [`ContainerRuntime::use_pod_range`](kagero_interfaces::runtime::ContainerRuntime::use_pod_range) for a runtime with
 /// this network. `changed` is incremented when pods may have lost their addresses.
 pub(super) async fn use_pod_range(
     network: &Arc<NodeNetwork>,

@@ -6,8 +6,8 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use kagero_env::state_files::{JournalFolder, ReservedFiles};
-use kagero_env::task::run_blocking;
+use kagero_interfaces::state_files::{JournalFolder, ReservedFiles};
+use kagero_interfaces::task::run_blocking;
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs, statfs};
 use rustix::io::Errno;
 

@@ -9,11 +9,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kagero_backoff::Backoff;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::{Objects, Replica, StoreHandle};
-use kagero_env::hook::Hook;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::hook::Hook;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_raft::{ClusterId, Term};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::{Objects, Replica, StoreHandle};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -133,7 +133,7 @@ impl DnsCommand {
 
     fn write_event(&self, message: String) {
         let warnings = self.warnings.clone();
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let written =
                 timeout(EVENT_TIMEOUT, warnings.write("DnsCommandFailed", &message)).await;
             if !matches!(written, Ok(Ok(()))) {

@@ -12,20 +12,20 @@ mod retired;
 pub mod server;
 
 pub use kagero_api as api;
+pub use kagero_distribution::{follow, history, registry};
+pub use kagero_epochs::{archive, disk, membership};
+pub use kagero_leader::{self as leader, account_secrets, certificates};
+pub use kagero_local_pods::{addresses, dns_command, ingress, policies, services};
 #[cfg(feature = "testing")]
 #[doc(hidden)]
-pub use kagero_cluster::testing;
-pub use kagero_cluster::{cache_lag, epoch, mailbox, metrics, raft, replica};
-pub use kagero_epochs::{archive, disk, membership};
-pub use kagero_keeping::{follow, history, registry};
-pub use kagero_leader::{self as leader, account_secrets, certificates};
-pub use kagero_machine::{addresses, dns_command, ingress, policies, services};
+pub use kagero_replica::testing;
+pub use kagero_replica::{cache_lag, epoch, mailbox, metrics, raft, replica};
 pub use kagero_volumes::backup;
 
 /// The messages between nodes, and the actor that sends calls.
 pub mod protocol {
-    pub use kagero_cluster::rpc as client;
     pub use kagero_protocol::*;
+    pub use kagero_replica::rpc as client;
 }
 
 /// Recovers a cluster that lost its majority.
@@ -37,7 +37,7 @@ pub mod recovery {
 
 /// The actors that run a node's pods and keep their volumes.
 pub mod worker {
-    pub use kagero_machine::worker::*;
+    pub use kagero_local_pods::worker::*;
     pub use kagero_protocol::current_leader;
     pub use kagero_volumes::{folders, moves};
 }

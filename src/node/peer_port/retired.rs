@@ -3,18 +3,18 @@
 use std::rc::Rc;
 
 use actix::Addr;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::RaftPeer;
-use kagero_cluster::rpc::RpcClient;
-use kagero_env::clock::Clock;
-use kagero_env::cloud::Cloud;
-use kagero_env::entropy::Entropy;
 use kagero_epochs::archive::ownership::ArchiveOwner;
 use kagero_epochs::membership::joiner::Joiner;
 use kagero_epochs::recovery::Dependencies;
-use kagero_machine::worker::session::LeaderSession;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::cloud::Cloud;
+use kagero_interfaces::entropy::Entropy;
+use kagero_local_pods::worker::session::LeaderSession;
 use kagero_protocol::wire::Contact;
 use kagero_raft::PeerId;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::RaftPeer;
+use kagero_replica::rpc::RpcClient;
 use tokio::sync::watch;
 
 /// [`Dependencies`], with the address of the session's actor.

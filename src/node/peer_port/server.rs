@@ -15,18 +15,16 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
-use kagero_cluster::raft::peer::receiving::Receiving;
-use kagero_cluster::raft::peer::{EnvelopesReceived, PeerIntroduced, RaftPeer};
-use kagero_env::connection_limiter::ConnectionLimiter;
-use kagero_env::fair_tasks::{FairTasks, TaskFlow};
-use kagero_env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
-use kagero_env::lanes::OnLane;
-use kagero_env::network::{Listener, PeerRole};
+use kagero_distribution::follow::service::FollowerService;
+use kagero_distribution::sharing::BlobServer;
 use kagero_epochs::membership::workers::WorkerService;
-use kagero_keeping::follow::service::FollowerService;
-use kagero_keeping::sharing::BlobServer;
-use kagero_machine::worker::agent::NodeAgent;
-use kagero_machine::worker::session::{
+use kagero_interfaces::connection_limiter::ConnectionLimiter;
+use kagero_interfaces::fair_tasks::{FairTasks, TaskFlow};
+use kagero_interfaces::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
+use kagero_interfaces::lanes::OnLane;
+use kagero_interfaces::network::{Listener, PeerRole};
+use kagero_local_pods::worker::agent::NodeAgent;
+use kagero_local_pods::worker::session::{
     LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded, SessionOpened, SessionSlowed,
 };
 use kagero_protocol::dial::{Accepted, AcceptedConnection, Reads, receive_any_hello};
@@ -39,6 +37,8 @@ use kagero_protocol::wire::{
     Answer, Answered, Call, FromDialler, FromListener, ToCaller, ToLeader, ToNode,
 };
 use kagero_raft::PeerId;
+use kagero_replica::raft::peer::receiving::Receiving;
+use kagero_replica::raft::peer::{EnvelopesReceived, PeerIntroduced, RaftPeer};
 use kagero_resource::Status;
 use kagero_volumes::backup::remote::{DepotServer, Lender};
 pub use pod_streams::PodStreams;
@@ -130,7 +130,7 @@ impl PeerPort {
             self.budget.clone(),
         ));
         let (leave_group, mut raft_connections) = mpsc::unbounded_channel();
-        kagero_env::task::spawn_group(async move {
+        kagero_interfaces::task::spawn_group(async move {
             // Accepting includes all TLS handshakes, so it must yield by its time.
             let tasks = FairTasks::start();
             tasks.spawn(
@@ -145,7 +145,7 @@ impl PeerPort {
             std::future::pending::<()>().await;
         });
         while let Some(connection) = raft_connections.recv().await {
-            kagero_env::task::spawn(connection);
+            kagero_interfaces::task::spawn(connection);
         }
     }
 
@@ -245,11 +245,13 @@ async fn accept(
                     }
                 };
                 if is_member {
-                    kagero_env::task::spawn(task);
+                    kagero_interfaces::task::spawn(task);
                 } else if is_unauthenticated {
-                    kagero_env::task::spawn(unauthenticated_limiter.admit(address.ip(), task));
+                    kagero_interfaces::task::spawn(
+                        unauthenticated_limiter.admit(address.ip(), task),
+                    );
                 } else {
-                    kagero_env::task::spawn(worker_limiter.admit(address.ip(), task));
+                    kagero_interfaces::task::spawn(worker_limiter.admit(address.ip(), task));
                 }
             }
             Err(error) => {
@@ -377,7 +379,7 @@ async fn serve_connection(
                 let slot = call_permits.clone().acquire_many_owned(permits).await;
                 let (port, outbox) = (port.clone(), outbox.clone());
                 let peer_role = peer_role.clone();
-                kagero_env::task::spawn(async move {
+                kagero_interfaces::task::spawn(async move {
                     let _slot = slot;
                     reply(&outbox, port.answer(id, call, &peer_role, reads).await).await;
                 });
@@ -387,7 +389,11 @@ async fn serve_connection(
                     outbox.relax();
                 }
                 let (to_leader, queued) = mpsc::channel(OUTBOX_CAPACITY);
-                kagero_env::task::spawn(send_to_leader(queued, outbox.clone(), closed.clone()));
+                kagero_interfaces::task::spawn(send_to_leader(
+                    queued,
+                    outbox.clone(),
+                    closed.clone(),
+                ));
                 if let Some(opened) = session_opened(open, to_leader) {
                     session_id = leader_session.send(opened).await.ok();
                 }

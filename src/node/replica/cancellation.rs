@@ -25,7 +25,7 @@ impl<T> Cancellable<T> {
 
 impl<A: Actor, M: Message> MessageResponse<A, M> for Cancellable<M::Result> {
     fn handle(self, _: &mut A::Context, reply: Option<OneshotSender<M::Result>>) {
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let Some(mut reply) = reply else {
                 return drop(self.0.await);
             };
@@ -64,7 +64,7 @@ impl<T> Future for FinishIfDropped<T> {
 impl<T> Drop for FinishIfDropped<T> {
     fn drop(&mut self) {
         if let Some(work) = self.0.take() {
-            kagero_env::task::spawn(work);
+            kagero_interfaces::task::spawn(work);
         }
     }
 }

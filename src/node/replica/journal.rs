@@ -7,7 +7,7 @@
 use std::io;
 
 use bytes::Bytes;
-use kagero_env::state_files::JournalFolder;
+use kagero_interfaces::state_files::JournalFolder;
 use kagero_raft::{ClusterId, Configuration, Entry, Index, Payload, Term};
 use kagero_store::{RestoreError, Store};
 use kagero_trust::ClusterSecret;

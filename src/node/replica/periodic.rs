@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::stream::unfold;
-use kagero_env::timers;
+use kagero_interfaces::timers;
 
 /// Calls `work` once in each `period`, until the actor stops or the returned handle is cancelled. Unlike actix's
 /// `run_interval`, this timer fires at the same moments as the node's other timers ([`timers`]), so that an idle node

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::registration;
 use kagero_raft::PeerId;
 use kagero_resource::ObjectKey;

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::{Either, LocalBoxFuture};
-use kagero_env::frames::{
+use kagero_interfaces::frames::{
     ConnectionError, Inbox, Incompatibility, Outbox, SendError, probe_first_version,
 };
-use kagero_env::network::{Network, PeerRole};
+use kagero_interfaces::network::{Network, PeerRole};
 use kagero_protocol::commit::{Commit, Committed};
 pub use kagero_protocol::dial::RECONNECT_INTERVAL;
 use kagero_protocol::dial::{CallConnection, DialError, dial_for_calls};
@@ -548,12 +548,12 @@ impl Handler<Disconnected> for RpcClient {
 
 #[cfg(test)]
 mod tests {
-    use kagero_env::clock::SystemClock;
-    use kagero_env::entropy::Entropy;
-    use kagero_env::frames::{self, read_hello};
-    use kagero_env::network::BoxStream;
-    use kagero_env::testing::network::TestNet;
-    use kagero_env::tls::{ServerNames, TlsNetwork};
+    use kagero_interfaces::clock::SystemClock;
+    use kagero_interfaces::entropy::Entropy;
+    use kagero_interfaces::frames::{self, read_hello};
+    use kagero_interfaces::network::BoxStream;
+    use kagero_interfaces::testing::network::TestNet;
+    use kagero_interfaces::tls::{ServerNames, TlsNetwork};
     use serde_json::{Value, json};
     use tokio::io::AsyncReadExt;
 

@@ -14,7 +14,7 @@ pub fn spawn_task<A: Actor<Context = Context<A>>>(
 ) {
     // Dropping the handle cancels the task.
     let (task, handle) = work.remote_handle();
-    kagero_env::task::spawn(task);
+    kagero_interfaces::task::spawn(task);
     ctx.spawn(fut::wrap_future(handle));
 }
 

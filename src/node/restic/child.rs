@@ -8,7 +8,7 @@ use std::process::Stdio;
 use bytes::Bytes;
 use futures::future::{Either, select};
 use futures::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
-use kagero_env::repositories::{Failure, Repository};
+use kagero_interfaces::repositories::{Failure, Repository};
 use kagero_restic_program::SUBCOMMAND;
 use kagero_restic_program::wire::{Job, Message, Outcome, Trouble};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

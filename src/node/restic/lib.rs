@@ -11,9 +11,9 @@ use std::rc::Rc;
 
 use async_trait::async_trait;
 use futures::stream::{self, StreamExt};
-use kagero_env::repositories::{Capture, Content, Engine, Failure, Repository, Version};
-use kagero_env::task::run_blocking;
-use kagero_env::volumes::VolumeStore;
+use kagero_interfaces::repositories::{Capture, Content, Engine, Failure, Repository, Version};
+use kagero_interfaces::task::run_blocking;
+use kagero_interfaces::volumes::VolumeStore;
 pub use kagero_restic_program::run_if_asked;
 use kagero_restic_program::wire::{Job, Outcome};
 

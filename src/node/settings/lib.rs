@@ -2,7 +2,7 @@
 //! tenants all read it.
 //!
 //! To add a setting, add its row to `table.rs`. [`Settings`] then has a field of that name, and each part of a node
-//! finds it in `kagero_node::Parts`.
+//! finds it in `kagero_assembly::Parts`.
 
 pub mod choices;
 mod row;

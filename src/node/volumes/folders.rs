@@ -29,10 +29,10 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kagero_cluster::replica::Replica;
 use kagero_control::Level;
 use kagero_control::volumes::found::FoundFolder;
 use kagero_protocol::messages::{Consistency, GetView, Watch};
+use kagero_replica::replica::Replica;
 use kagero_resource::cache::storage::{folder_name_of, folder_node};
 use kagero_store::View;
 use state::State;
@@ -65,7 +65,7 @@ pub fn start_with(
 ) -> Rc<dyn Fn() -> bool> {
     let volumes = NodeVolumes::new(deps, depots);
     let this = volumes.clone();
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         let follow_state = async {
             while let Some(update) = replica.next().await {
                 this.advance(update.view, update.earlier.as_ref()).await;
@@ -85,7 +85,7 @@ pub fn start_with(
 
 /// Fails, with the reason, if the record of this folder says that it may be an older copy.
 pub(crate) async fn ensure_current(
-    runtime: &dyn kagero_env::runtime::ContainerRuntime,
+    runtime: &dyn kagero_interfaces::runtime::ContainerRuntime,
     folder: &str,
 ) -> Result<(), String> {
     match runtime.volume_store() {

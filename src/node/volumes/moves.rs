@@ -16,13 +16,13 @@ use futures::{TryStreamExt, stream};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_cluster::task_budget::spend;
 use kagero_control::Level;
 use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::local_path::{
     self, pending_move_id, saved_object_name, saved_volumes_folder, should_provision,
 };
-use kagero_env::repositories::{Failure, Packed};
+use kagero_interfaces::repositories::{Failure, Packed};
+use kagero_replica::task_budget::spend;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::pods::{is_terminated, node_name};

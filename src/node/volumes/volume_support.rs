@@ -8,11 +8,11 @@ use std::time::Duration;
 use actix::Recipient;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::{EventSource, Level, event};
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::objects::Objects;
-use kagero_env::runtime::ContainerRuntime;
-use kagero_env::volumes::VolumeStore;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::objects::Objects;
+use kagero_interfaces::runtime::ContainerRuntime;
+use kagero_interfaces::volumes::VolumeStore;
 use kagero_protocol::messages::{GetView, Submit, Watch};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
@@ -174,7 +174,7 @@ impl NodeVolumes {
             return;
         }
         let this = self.clone();
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             work.await;
             this.running_tasks.borrow_mut().remove(&name);
             this.changed.notify_one();

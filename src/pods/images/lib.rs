@@ -58,14 +58,14 @@ pub use blobs::{Blobs, referenced_digests};
 pub use folder::{FOLDER_DEPTH_MAX, check_packed_entry, metadata_records, path_of, read_xattrs};
 pub use folder::{pack_folder, unpack_folder};
 pub use garbage::{CollectionReport, Limits, RemoveError};
+#[doc(hidden)] // shared with the other TLS clients in `env`
+pub use kagero_http_client::TrustedOrSigned;
 pub use kagero_image_format::credentials::{Credentials, CredentialsError};
 #[doc(hidden)]
 pub use kagero_image_format::digest::Hasher;
 pub use kagero_image_format::{
     Digest, DigestError, ImageConfig, ImageError, NameError, Package, Platform, Reference, Version,
 };
-#[doc(hidden)] // shared with the other TLS clients in `env`
-pub use kagero_outbound::TrustedOrSigned;
 pub use layer::list_layer;
 pub use pull::Progress;
 pub use pull_thread::run_on_pull_thread;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use hyper::header::{HeaderMap, HeaderValue};
-use kagero_outbound::header_value;
+use kagero_http_client::header_value;
 
 use crate::cookies::cookie_values;
 

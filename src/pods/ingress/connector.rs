@@ -16,7 +16,7 @@ use hyper::Uri;
 use hyper::http::uri::PathAndQuery;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
-use kagero_outbound::{WholeRecords, unverified_tls_config, with_tls_limit};
+use kagero_http_client::{WholeRecords, unverified_tls_config, with_tls_limit};
 use rustls::pki_types::ServerName;
 use tokio::io::Interest;
 use tokio::net::TcpStream;

@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicUsize;
 
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode, Version};
-use kagero_outbound::header_value;
+use kagero_http_client::header_value;
 use kagero_suspicion::Suspects;
 use tokio::sync::watch;
 

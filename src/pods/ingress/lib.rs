@@ -67,7 +67,7 @@ pub use holding::{Pods, Prospect, WaitingRoom};
 #[doc(hidden)]
 pub use http1::comparison::compare_with_hyper;
 pub use http2::{Http2Body, Http2Responder, Http2Server, MemoryCheck, PREFACE, read_preface};
-pub use kagero_outbound::{
+pub use kagero_http_client::{
     ClientIdentity, connect_tls_unverified, has_only_host_characters, header_value,
     unverified_tls_config,
 };

@@ -17,7 +17,7 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use hyper::{Request, Response, StatusCode};
-use kagero_outbound::tls_provider;
+use kagero_http_client::tls_provider;
 use kagero_suspicion::Suspects;
 use rustls::ServerConfig;
 use rustls::server::{Acceptor, ResolvesServerCertUsingSni};

@@ -372,7 +372,7 @@ async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
         ..route(&[start_echo_backend().await])
     };
     let proxy = start_proxy(vec![("/", grpc)]);
-    let provider = Arc::new(kagero_outbound::tls_provider());
+    let provider = Arc::new(kagero_http_client::tls_provider());
     let tls = ClientConfig::builder_with_provider(provider);
     let tls = tls.with_safe_default_protocol_versions().unwrap();
     let mut verifying_tls = tls

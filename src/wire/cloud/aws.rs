@@ -22,7 +22,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::Uri;
 use hyper::header::{HeaderMap, HeaderValue};
 use jiff::Timestamp;
-use kagero_io::clock::Clock;
+use kagero_transport::clock::Clock;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
 use reqwest::StatusCode;

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_io::clock::Clock;
+use kagero_transport::clock::Clock;
 pub use late::LateCloud;
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use async_trait::async_trait;
-use kagero_io::clock::Clock;
+use kagero_transport::clock::Clock;
 
 use super::aws::Aws;
 use super::azure::Azure;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use kagero_io::clock::Clock;
 use kagero_resource::cache::nodes::DRAIN_PERIOD_MAX;
+use kagero_transport::clock::Clock;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -156,7 +156,7 @@ impl Cloud for WithShutdownNotices {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use kagero_io::clock::SystemClock;
+    use kagero_transport::clock::SystemClock;
 
     use super::*;
     use crate::NoCloud;

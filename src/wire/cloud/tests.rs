@@ -11,7 +11,7 @@ use fake_clouds::azure::{RESOURCE_GROUP, event};
 use fake_clouds::server::Server;
 use fake_clouds::{Power as FakePower, State};
 use jiff::Timestamp;
-use kagero_io::clock::{Clock, SystemClock};
+use kagero_transport::clock::{Clock, SystemClock};
 
 use super::aws::{self, Aws};
 use super::azure::{self, Azure};

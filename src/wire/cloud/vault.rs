@@ -11,8 +11,8 @@ use std::rc::Rc;
 use std::str::FromStr;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use kagero_io::clock::Clock;
-use kagero_io::entropy::Entropy;
+use kagero_transport::clock::Clock;
+use kagero_transport::entropy::Entropy;
 use serde_json::{Value, json};
 
 use super::aws::{self, Aws};
@@ -249,7 +249,7 @@ pub fn fake(address: &str, text: &str) -> (Vault, Rc<std::cell::RefCell<fake_clo
     let vault = Vault {
         address: address.parse().expect("the test names a vault"),
         web: web.expect("a client without a network starts"),
-        clock: Rc::new(kagero_io::clock::SystemClock::new()),
+        clock: Rc::new(kagero_transport::clock::SystemClock::new()),
         entropy: Entropy::from_seed(1),
     };
     (vault, state)

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use hyper::{Request, Response};
-use kagero_outbound::{Client, ProxyRule, client_builder, retry_after};
+use kagero_http_client::{Client, ProxyRule, client_builder, retry_after};
 use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderValue};
 use reqwest::{RequestBuilder, StatusCode};
 use serde::de::DeserializeOwned;

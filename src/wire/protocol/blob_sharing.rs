@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use kagero_image_format::Digest;
-use kagero_io::frames::{self, Inbox, Outbox};
-use kagero_io::network::Network;
+use kagero_transport::frames::{self, Inbox, Outbox};
+use kagero_transport::network::Network;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 

@@ -1,10 +1,10 @@
 //! [`Commit`] carries a node's transactions to the leader, which proposes them to Raft. [`ProposeError`] says why a
 //! proposal was not executed, or why its outcome is unknown.
 
-use kagero_io::memory::MemoryUsage;
 use kagero_raft::{Rejected, Term};
 use kagero_resource::Status;
 use kagero_store::{Outcome, ProposalId, Revision, Transaction};
+use kagero_transport::memory::MemoryUsage;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of Events in the state. New Events beyond this number are rejected. While there are more than

@@ -7,11 +7,13 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kagero_io::frames;
-use kagero_io::frames::{Budget, Inbox, Outbox, probe_first_version, read_hello, write_hello};
-pub use kagero_io::frames::{ConnectionError, Incompatibility};
-use kagero_io::network::{BoxStream, Network, PeerRole};
 use kagero_raft::PeerId;
+use kagero_transport::frames;
+use kagero_transport::frames::{
+    Budget, Inbox, Outbox, probe_first_version, read_hello, write_hello,
+};
+pub use kagero_transport::frames::{ConnectionError, Incompatibility};
+use kagero_transport::network::{BoxStream, Network, PeerRole};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};

@@ -2,10 +2,10 @@
 
 use actix::prelude::*;
 use bytes::Bytes;
-use kagero_io::frames::{self, Inbox, Outbox};
-use kagero_io::network::{BoxStream, Network, PeerRole};
 use kagero_resource::Status;
 use kagero_resource::rbac::User;
+use kagero_transport::frames::{self, Inbox, Outbox};
+use kagero_transport::network::{BoxStream, Network, PeerRole};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 

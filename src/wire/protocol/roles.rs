@@ -5,8 +5,8 @@
 //! what a worker may report about itself, and for which pods it receives data. `follow/selection.rs` and
 //! `follow/worker_writes.rs` say which objects it reads and writes.
 
-use kagero_io::network::PeerRole;
 use kagero_raft::{Configuration, Position, RaftSummary};
+use kagero_transport::network::PeerRole;
 
 use super::images::ImageCall;
 use super::wire::{Answer, Call, Contact, FromDialler, Identity};

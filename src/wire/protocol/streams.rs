@@ -5,8 +5,8 @@
 
 use actix::prelude::*;
 use bytes::Bytes;
-use kagero_io::exec::{Exec, ExecOutput, TerminalSize};
 use kagero_resource::Status;
+use kagero_transport::exec::{Exec, ExecOutput, TerminalSize};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of chunks in flight in each direction. At this limit, the sender waits.

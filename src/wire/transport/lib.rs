@@ -1,5 +1,5 @@
 //! What a node and a command both need of the outside: time, random numbers, connections, TLS and frames, with the
-//! accounts of their memory. It builds on Linux and macOS. A node's code reaches it through `kagero_env`.
+//! accounts of their memory. It builds on Linux and macOS. A node's code reaches it through `kagero_interfaces`.
 
 pub mod clock;
 pub mod connection_limiter;

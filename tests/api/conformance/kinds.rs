@@ -10,7 +10,8 @@ use super::{
 };
 
 const RESOURCE_API: &str = "/apis/resource.k8s.io/v1";
-const CERTIFICATE: &str = include_str!("../../../src/kubernetes/resource/validate/testdata/authority.pem");
+const CERTIFICATE: &str =
+    include_str!("../../../src/kubernetes/resource/validate/testdata/authority.pem");
 const FLOW_CONTROL_API: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
 /// Asserts that discovery lists the kind, and that it lists the `/status` subresource only if `has_status` is true.
@@ -362,8 +363,9 @@ async fn a_pod_is_refused_if_its_runtime_class_does_not_exist() {
 #[actix::test]
 async fn a_signing_request_is_approved_and_signed_through_its_subresources() {
     let uri = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
-    let pem =
-        k8s_openapi::ByteString(include_bytes!("../../../src/base/trust/testdata/p256.csr").to_vec());
+    let pem = k8s_openapi::ByteString(
+        include_bytes!("../../../src/base/trust/testdata/p256.csr").to_vec(),
+    );
     let spec = json!({"request": pem, "signerName": "example.com/e2e", "expirationSeconds": 3600,
         "usages": ["digital signature", "key encipherment", "server auth"]});
     let (_backend, api) = start().await;

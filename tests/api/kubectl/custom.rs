@@ -198,8 +198,9 @@ async fn server_side_apply_takes_over_the_fields_of_client_side_apply() {
 /// For some kinds, such as CSIStorageCapacity, Kagero stores the objects but does not act on them. `kubectl explain` says so.
 #[actix_web::test]
 async fn kubectl_approves_certificates_and_explains_kinds_that_are_only_stored() {
-    let pem =
-        k8s_openapi::ByteString(include_bytes!("../../../src/base/trust/testdata/p256.csr").to_vec());
+    let pem = k8s_openapi::ByteString(
+        include_bytes!("../../../src/base/trust/testdata/p256.csr").to_vec(),
+    );
     let spec = json!({"request": pem, "signerName": "kubernetes.io/kube-apiserver-client", "usages": ["client auth"]});
     let request = json!({"apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest",
         "metadata": {"name": "alice"}, "spec": spec});

@@ -13,16 +13,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use kagero_actors::membership::certificate::get_certificate;
-use kagero_actors::protocol::dial::dial;
-use kagero_actors::protocol::wire::{Answer, Call, FromDialler, FromListener};
-use kagero_actors::protocol::workers::{CertificateRequest, Topic, TopicRequest};
-use kagero_env::clock::SystemClock;
-use kagero_env::entropy::Entropy;
-use kagero_env::network::Network;
-use kagero_env::task::spawn;
-use kagero_env::tcp::Tcp;
-use kagero_env::tls::{TlsNetwork, WorkerCredentials};
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::Network;
+use kagero_interfaces::task::spawn;
+use kagero_interfaces::tcp::Tcp;
+use kagero_interfaces::tls::{TlsNetwork, WorkerCredentials};
+use kagero_peer_port::membership::certificate::get_certificate;
+use kagero_peer_port::protocol::dial::dial;
+use kagero_peer_port::protocol::wire::{Answer, Call, FromDialler, FromListener};
+use kagero_peer_port::protocol::workers::{CertificateRequest, Topic, TopicRequest};
 use kagero_raft::PeerId;
 use kagero_trust::{ChainAndKey, JoinRequest, JoinToken, WorkerKey};
 use rand::Rng;
@@ -73,7 +73,7 @@ fn main() -> anyhow::Result<()> {
         tokens.push(JoinToken::parse(&text)?);
     }
     actix_rt::System::new().block_on(async {
-        kagero_env::timers::align();
+        kagero_interfaces::timers::align();
         let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
         let credentials = WorkerCredentials {
             own: None,

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use anyhow::{Context, bail};
-use kagero_actors::protocol::dial::receive_hello;
-use kagero_actors::protocol::node_messages::{NodeDescription, PodReport, WirePod};
-use kagero_actors::protocol::wire::{FromDialler, FromListener, ToLeader, ToNode};
 use kagero_agent::{PodUsage, Usage};
-use kagero_env::clock::Clock;
-use kagero_env::network::BoxStream;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::network::BoxStream;
+use kagero_peer_port::protocol::dial::receive_hello;
+use kagero_peer_port::protocol::node_messages::{NodeDescription, PodReport, WirePod};
+use kagero_peer_port::protocol::wire::{FromDialler, FromListener, ToLeader, ToNode};
 use serde::Deserialize;
 use serde_json::json;
 

@@ -56,7 +56,7 @@ impl Mirror {
         let certificates = USERS.map(certificate);
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.clone());
-        let provider = Arc::new(kagero_outbound::tls_provider());
+        let provider = Arc::new(kagero_http_client::tls_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
         let key = PrivateKeyDer::from_pem_file(directory.path().join("server.key")).unwrap();
         let config = ServerConfig::builder_with_provider(provider)

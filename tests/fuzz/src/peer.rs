@@ -11,11 +11,11 @@ use std::rc::Rc;
 use actix_rt::SystemRunner;
 use async_trait::async_trait;
 use bytes::Bytes;
-use kagero_actors::archive::{self, Archive};
-use kagero_actors::protocol::dial::receive_hello;
-use kagero_actors::protocol::wire::{FromDialler, FromListener};
-use kagero_env::frames::{self, Inbox, Outbox};
-use kagero_env::objects::{Objects, ObjectsError};
+use kagero_interfaces::frames::{self, Inbox, Outbox};
+use kagero_interfaces::objects::{Objects, ObjectsError};
+use kagero_peer_port::archive::{self, Archive};
+use kagero_peer_port::protocol::dial::receive_hello;
+use kagero_peer_port::protocol::wire::{FromDialler, FromListener};
 use kagero_store::{Command, Operation, ProposalId, Store, Transaction, checksum};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -225,7 +225,7 @@ fn fuzz_archive_object(data: &[u8]) {
 mod tests {
     use std::path::Path;
 
-    use kagero_actors::archive::{EpochClaim, Header, NodeList};
+    use kagero_peer_port::archive::{EpochClaim, Header, NodeList};
     use serde_json::{Value, json};
 
     use super::*;

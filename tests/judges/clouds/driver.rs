@@ -9,11 +9,11 @@ use bytes::Bytes;
 use fake_clouds::vaults::Rights;
 use fake_clouds::{Power, State};
 use hyper::Request;
-use kagero_env::clock::SystemClock;
-use kagero_env::cloud::Web;
-use kagero_env::cloud::detect::{Provider, connect_with};
-use kagero_env::cloud::vault::Vault;
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::cloud::Web;
+use kagero_interfaces::cloud::detect::{Provider, connect_with};
+use kagero_interfaces::cloud::vault::Vault;
+use kagero_interfaces::entropy::Entropy;
 use serde_json::{Value, from_value, json};
 
 #[tokio::main(flavor = "current_thread")]

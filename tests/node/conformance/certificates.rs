@@ -192,7 +192,7 @@ impl VolumeFiles {
 }
 
 fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(kagero_outbound::tls_provider())
+    Arc::new(kagero_http_client::tls_provider())
 }
 
 /// The SPIFFE URI in a certificate. The byte before the URI holds the URI's length.

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_env::clock::Clock;
+use kagero_interfaces::clock::Clock;
 use serde_json::{Value, json};
 
 use super::steps::{PODS, is_running, leader, pods, wait_for_cluster};

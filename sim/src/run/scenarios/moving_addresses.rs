@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use kagero_env::lanes::Lane;
+use kagero_interfaces::lanes::Lane;
 use kagero_resource::cache::addresses::{Settings, Span, lease_key};
 use kagero_resource::cache::nodes::TERMINATION_NOTICE;
 use serde_json::{Value, json};

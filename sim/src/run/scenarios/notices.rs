@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use kagero_env::cloud::detect::Provider;
+use kagero_interfaces::cloud::detect::Provider;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::spawn_local;

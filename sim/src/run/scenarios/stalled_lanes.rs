@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kagero_client::client::Patch;
-use kagero_env::lanes::Lane;
+use kagero_interfaces::lanes::Lane;
 use serde_json::json;
 
 use super::stateful::{create_stateful_set, delete_random_pod, wait_for_all_pods};

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use kagero_env::clock::Clock;
+use kagero_interfaces::clock::Clock;
 
 /// 2026-01-01T00:00:00Z, when every simulation begins.
 pub const START_UNIX_SECONDS: i64 = 1_767_225_600;

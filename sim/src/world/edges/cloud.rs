@@ -13,9 +13,9 @@ use bytes::Bytes;
 use fake_clouds::{Answer, Power, State, is_metadata, refuse};
 use hyper::Request;
 use jiff::Timestamp;
-use kagero_env::cloud::detect::{self, CloudAndMachineId, Provider};
-use kagero_env::cloud::{CloudError, Web};
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::cloud::detect::{self, CloudAndMachineId, Provider};
+use kagero_interfaces::cloud::{CloudError, Web};
+use kagero_interfaces::entropy::Entropy;
 use rand::Rng;
 use tokio::time::sleep;
 

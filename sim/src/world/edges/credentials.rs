@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use kagero_env::Env;
-use kagero_env::network::{Certificate, Network};
-use kagero_env::tls::{ServerNames, TlsClient, TlsNetwork};
 use kagero_epochs::membership::certificate::CertificateRenewer;
+use kagero_interfaces::Env;
+use kagero_interfaces::network::{Certificate, Network};
+use kagero_interfaces::tls::{ServerNames, TlsClient, TlsNetwork};
 use kagero_trust::{
     ADMINS, Authorities, CertificateUsage, ClusterSecret, JoinRequest, JoinToken, JoinTokenIssuer,
     LeafSpec, Realm, SERVER_NAME, TokenScope, certificate_pem, key_pem,

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kagero_env::data_plane::silent_machines::machines_of;
-use kagero_env::data_plane::{
+use kagero_interfaces::data_plane::silent_machines::machines_of;
+use kagero_interfaces::data_plane::{
     DataPlane, MachineRoutes, NameChanges, PodPolicies, Problems, ServiceChanges,
 };
 use kagero_suspicion::{Echo, Suspects};

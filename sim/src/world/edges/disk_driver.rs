@@ -10,9 +10,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use kagero_csi::calls::{Ability, Call, Driver, Fault, FaultKind, Gauge, Socket, Step};
 use kagero_csi::report::DriverInfo;
-use kagero_env::entropy::Entropy;
-use kagero_env::runtime::stats::FileSystemStats;
-use kagero_env::storage_drivers::StorageDrivers;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::runtime::stats::FileSystemStats;
+use kagero_interfaces::storage_drivers::StorageDrivers;
 use rand::Rng;
 use tokio::time::sleep;
 

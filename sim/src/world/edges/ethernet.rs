@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use kagero_env::data_plane::moving::{
+use kagero_interfaces::data_plane::moving::{
     Failures, Heard, Holdings, LIFETIME_SECONDS, LocalNetwork, Said,
 };
 

@@ -13,8 +13,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kagero_agent::PodRef;
-use kagero_env::objects::Pieces;
-use kagero_env::volumes::FolderDisk;
+use kagero_interfaces::objects::Pieces;
+use kagero_interfaces::volumes::FolderDisk;
 use tokio::time::sleep;
 
 /// The time before a change takes effect, and again until it is confirmed.

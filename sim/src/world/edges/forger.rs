@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use async_trait::async_trait;
-use kagero_env::network::{BoxStream, Listener, Network, PeerRole, Remote};
+use kagero_interfaces::network::{BoxStream, Listener, Network, PeerRole, Remote};
 use kagero_protocol::node_messages::{PodEvent, PodReport};
 use kagero_protocol::wire::{FromListener, ToLeader};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// The `reason` field of all forged messages, by which the checker recognises them.
 pub(crate) const FORGED_REASON: &str = "ForgedByAWorker";
 /// A frame's header normally holds the length of its body. The highest ones close or slow down the connection, and have none.
-const SPECIAL_HEADER_MIN: u32 = u32::MAX - kagero_env::frames::SLOWDOWN_MAX;
+const SPECIAL_HEADER_MIN: u32 = u32::MAX - kagero_interfaces::frames::SLOWDOWN_MAX;
 /// Size of the buffer between the node and the forger.
 const BUFFER_BYTES: usize = 64 << 10;
 

@@ -1,4 +1,4 @@
-//! Simulated implementations of `kagero_env`'s traits, which connect a node to the outside world.
+//! Simulated implementations of `kagero_interfaces`'s traits, which connect a node to the outside world.
 
 mod backups;
 mod bugs;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
-use kagero_env::network::{BoxStream, Listener, Network, Remote};
+use kagero_interfaces::network::{BoxStream, Listener, Network, Remote};
 use kagero_trust::ClusterSecret;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};

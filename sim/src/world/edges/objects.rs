@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use kagero_env::entropy::Entropy;
-use kagero_env::objects::{Objects, ObjectsError};
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::objects::{Objects, ObjectsError};
 use rand::Rng;
 use tokio::time::sleep;
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use async_trait::async_trait;
-use kagero_env::receiver::{Call, Receiver, Undelivered};
+use kagero_interfaces::receiver::{Call, Receiver, Undelivered};
 
 /// Accepts every call. Cheap to clone.
 #[derive(Clone, Default)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kagero_agent::{HttpCheck, Verdict};
-use kagero_env::probe::Prober;
+use kagero_interfaces::probe::Prober;
 
 /// A prober for which all containers are healthy.
 pub struct SimProber;

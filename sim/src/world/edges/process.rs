@@ -7,9 +7,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::ready;
 
-use kagero_env::lanes::{Build, Lane, LaneEnded, LaneEnv, Lanes};
-use kagero_env::machine::Machine;
-use kagero_env::task::{spawn, task_set};
+use kagero_interfaces::lanes::{Build, Lane, LaneEnded, LaneEnv, Lanes};
+use kagero_interfaces::machine::Machine;
+use kagero_interfaces::task::{spawn, task_set};
 use prometheus::Registry;
 use tokio::sync::mpsc;
 

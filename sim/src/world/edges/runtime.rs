@@ -15,15 +15,15 @@ use kagero_agent::{
     ContainerRecord, ContainerSpec, ContainerState, Inventory, Leases, Limits, MountSource, PodRef,
     PodUsage, SandboxRecord, SandboxSpec, Usage, Volume, VolumeContent,
 };
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use kagero_env::runtime::{
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_interfaces::runtime::{
     ContainerRuntime, Fence, FreezeError, Frozen, Gateway, ListError, LogError, LogPieces,
     LogQuery, NetworkError, PullError, RemoveError, ResizeError, RuntimeVersion, SandboxError,
     StartError, StartedContainer, StartedSandbox, StopError, VersionError, VolumeError,
 };
-use kagero_env::volumes::{FolderDisk as _, VolumeStore};
+use kagero_interfaces::volumes::{FolderDisk as _, VolumeStore};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::claim_phase::parse_folder_name;
 use rand::Rng;

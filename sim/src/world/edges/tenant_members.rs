@@ -18,9 +18,9 @@ use jiff::Timestamp;
 use kagero_client::access::Credentials;
 use kagero_client::push::Package;
 use kagero_client::status;
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::network::{BoxStream, Listener, Network};
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::{BoxStream, Listener, Network};
 use kagero_raft::PeerId;
 use kagero_resource::cache::nodes::{CONTACT, INCARNATION};
 use serde_json::{Map, Value, json};
@@ -103,7 +103,7 @@ impl Network for Members {
         let service = service_fn(move |request: Request<_>| {
             std::future::ready(Ok::<_, Infallible>(members.respond(request.uri().path())))
         });
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let mut server = hyper::server::conn::http1::Builder::new();
             // An error means that the controller has gone.
             _ = server

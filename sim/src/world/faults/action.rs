@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kagero_env::lanes::Lane;
+use kagero_interfaces::lanes::Lane;
 
 /// An action that only the driver can carry out, because only the driver can stop hosts and cut links. Each `String` is
 /// a machine's name.

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use kagero_cluster::raft::peer::SoftState;
 use kagero_raft::{Configuration, PeerId, Term};
+use kagero_replica::raft::peer::SoftState;
 
 use crate::world::World;
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use kagero_client::client::{Client, ClientError, Patch};
-use kagero_io::clock::{Clock, SystemClock};
-use kagero_io::entropy::Entropy;
 use kagero_resource::grounds::Ground;
+use kagero_transport::clock::{Clock, SystemClock};
+use kagero_transport::entropy::Entropy;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kagero_client::output::print_stderr;
-use kagero_io::task::run_blocking;
+use kagero_transport::task::run_blocking;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::ReadHalf;

@@ -13,8 +13,8 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use kagero_client::status::{is_condition_true, items};
 use kagero_client::wait::{Deadline, Timeout, Unmet, Wait, not_yet};
-use kagero_env::data_plane::KernelDataPlane;
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::data_plane::KernelDataPlane;
+use kagero_interfaces::entropy::Entropy;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -134,7 +134,7 @@ impl Visitors {
     /// Starts both visitors' request loops.
     pub fn start(&mut self) {
         for visitor in self.visitors.clone() {
-            self.tasks.push(kagero_env::task::spawn(async move {
+            self.tasks.push(kagero_interfaces::task::spawn(async move {
                 loop {
                     visitor.visit().await;
                     sleep(REQUEST_INTERVAL).await;

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use actix_web::http::header::HttpDate;
 use futures::future::join_all;
-use kagero_env::clock::{Clock, SystemClock};
+use kagero_interfaces::clock::{Clock, SystemClock};
 use kagero_leader::clocks::SKEW_REPORT_SECONDS;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;

@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use kagero_env::clock::SystemClock;
-use kagero_env::cloud::detect::{self, Provider};
-use kagero_env::cloud::{CloudError, Permission, Web};
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::cloud::detect::{self, Provider};
+use kagero_interfaces::cloud::{CloudError, Permission, Web};
 use tokio::time::{Instant, timeout_at};
 
 use super::report::Status;

@@ -4,8 +4,8 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures::future::join_all;
-use kagero_env::volumes::run_blocking;
-use kagero_host::node_network::{default_address, is_local_address};
+use kagero_interfaces::volumes::run_blocking;
+use kagero_linux::node_network::{default_address, is_local_address};
 use kagero_pod_network::trial::{Filter, Sender};
 use kagero_pod_network::{IpFamily, Opening, device_towards};
 

@@ -36,7 +36,7 @@ fn check_one(node: &Preview, family: IpFamily) -> anyhow::Result<Vec<Finding>> {
         Finding::fault(format!(
             "{name} is off, and /proc/sys is read-only: start this container with `--sysctl {name}=1`"
         ))
-    } else if kagero_host::node_network::had_range(&node.runtime.run_dir) {
+    } else if kagero_linux::node_network::had_range(&node.runtime.run_dir) {
         Finding::fault(format!("{name} is off, so pods are cut off")).run(match family {
             IpFamily::V4 => format!("sysctl -w {name}=1"),
             // `sysctl` alone would cost the machine its advertised default route.

@@ -1,7 +1,7 @@
 //! Checks the kernel's version, its modules and its cgroup controllers.
 
-use kagero_env::machine::kernel_at_least;
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::machine::kernel_at_least;
+use kagero_interfaces::volumes::run_blocking;
 use kagero_pod_network::trial::try_kernel;
 
 use super::peers::{Peer, transports};

@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 
 use futures::future::join_all;
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::volumes::run_blocking;
 use kagero_pod_network::{IpFamily, OpenError, assumed_mtu};
 
 use super::peers::{Peers, remote};

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
-use kagero_env::data_plane::mode::transport;
-use kagero_host::node_network::{is_local_address, source_address};
+use kagero_interfaces::data_plane::mode::transport;
+use kagero_linux::node_network::{is_local_address, source_address};
 use kagero_pod_network::Transport;
 use tokio::net::lookup_host;
 use tokio::time::timeout;

@@ -1,6 +1,6 @@
 //! Checks the object store of `--snapshots`, as a node does at its start.
 
-use kagero_host::bucket::{self, Bucket, BucketError};
+use kagero_linux::bucket::{self, Bucket, BucketError};
 use tokio::time::timeout;
 
 use super::{ANSWER_TIMEOUT, Finding, Preview, is_root};

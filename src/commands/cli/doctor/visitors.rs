@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use futures::future::join_all;
 use kagero_client::knock::{self, Answer};
-use kagero_env::volumes::run_blocking;
-use kagero_host::node_network::default_address;
+use kagero_interfaces::volumes::run_blocking;
+use kagero_linux::node_network::default_address;
 use kagero_pod_network::trial::{Filter, Sender};
 use kagero_pod_network::{Binding, IpFamily, Opening, Protocol, is_port_taken};
 

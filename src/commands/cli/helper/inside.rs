@@ -12,7 +12,7 @@ use std::process::{Child, Command};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use kagero_host::node_network::NETWORK_CAPABILITIES;
+use kagero_linux::node_network::NETWORK_CAPABILITIES;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::{Gid, Pid, Signal, Uid, kill_process};
 use rustix::thread::{self, CapabilitySets, LinkNameSpaceType};

@@ -13,7 +13,7 @@ use anyhow::Context;
 use clap::Subcommand;
 use kagero_client::output::{OutputFormat, table};
 use kagero_client::output::{print, print_stderr};
-use kagero_host::native::DOCKER_CONFIG;
+use kagero_linux::native::DOCKER_CONFIG;
 use kagero_images::{Credentials, Image, ImageStore, Options, Progress, RemoveError};
 use serde_json::json;
 use tokio::sync::watch;

@@ -2,8 +2,8 @@
 
 use anyhow::Context;
 use kagero_client::addresses::is_loopback;
-use kagero_env::data_plane::moving::KernelNetwork;
-use kagero_machine::addresses::AddressOptions;
+use kagero_interfaces::data_plane::moving::KernelNetwork;
+use kagero_local_pods::addresses::AddressOptions;
 use kagero_pod_network::moving::Subnet;
 use kagero_resource::cache::addresses::{Settings, Span};
 

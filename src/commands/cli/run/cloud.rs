@@ -8,10 +8,10 @@ use std::rc::Rc;
 
 use anyhow::Context;
 use kagero_control::machines::MachineOptions;
-use kagero_env::Env;
-use kagero_env::cloud::detect::{self, DMI_PATH, LateCloud, Provider};
-use kagero_env::cloud::shutdown::{SCHEDULE_PATH, WithShutdownNotices};
-use kagero_env::cloud::{FromOutside, Web};
+use kagero_interfaces::Env;
+use kagero_interfaces::cloud::detect::{self, DMI_PATH, LateCloud, Provider};
+use kagero_interfaces::cloud::shutdown::{SCHEDULE_PATH, WithShutdownNotices};
+use kagero_interfaces::cloud::{FromOutside, Web};
 use kagero_resource::request::names;
 use kagero_settings::choices::CloudChoice;
 

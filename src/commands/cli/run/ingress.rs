@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use kagero_machine::ingress::acme::AcmeOptions;
-use kagero_machine::ingress::{AccessLog, AccessLogFormat, AddressRanges, IngressOptions};
+use kagero_local_pods::ingress::acme::AcmeOptions;
+use kagero_local_pods::ingress::{AccessLog, AccessLogFormat, AddressRanges, IngressOptions};
 use kagero_settings::choices::AccessLogChoice;
 
 use super::Run;

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use kagero_durable::create_folders;
-use kagero_env::Env;
-use kagero_env::objects::Objects;
-use kagero_env::runtime::RuntimeOptions;
-use kagero_env::sealed::SealedObjects;
-use kagero_env::state_files::{JournalFolder, ReservedFiles};
-use kagero_host::bucket::Bucket;
-use kagero_host::state_files::{DiskFiles, RunJournal, is_in_memory};
+use kagero_interfaces::Env;
+use kagero_interfaces::objects::Objects;
+use kagero_interfaces::runtime::RuntimeOptions;
+use kagero_interfaces::sealed::SealedObjects;
+use kagero_interfaces::state_files::{JournalFolder, ReservedFiles};
+use kagero_linux::bucket::Bucket;
+use kagero_linux::state_files::{DiskFiles, RunJournal, is_in_memory};
 use url::Url;
 
 use crate::cli::reset::JOURNAL_FOLDER;

@@ -43,6 +43,15 @@ const ALIASES: &[(&str, &str, &str)] = &[
     ("kagero_leader::watchman", "kagero_leader::monitor", ""),
     ("kagero_tenant::keeper", "kagero_tenant::controller", ""),
     ("kagero_tenant::controller::tending", "kagero_tenant::controller::reconcile", ""),
+    ("kagero_actors", "kagero_peer_port", ""),
+    ("kagero_cluster", "kagero_replica", ""),
+    ("kagero_env", "kagero_interfaces", ""),
+    ("kagero_host", "kagero_linux", ""),
+    ("kagero_io", "kagero_transport", ""),
+    ("kagero_keeping", "kagero_distribution", ""),
+    ("kagero_machine", "kagero_local_pods", ""),
+    ("kagero_node", "kagero_assembly", ""),
+    ("kagero_outbound", "kagero_http_client", ""),
 ];
 
 /// Checks a log filter. Each part without `=` must be a log level. [`Targets`] alone would read a mistyped level, such
@@ -122,18 +131,21 @@ mod tests {
     #[test]
     fn a_module_is_selected_by_its_crate_or_by_its_path_below_kagero() {
         for (written, module) in [
-            ("kagero", "kagero_cluster::raft"),
-            ("kagero_cluster::raft", "kagero_cluster::raft::peer"),
+            ("kagero", "kagero_replica::raft"),
+            ("kagero_cluster::raft", "kagero_replica::raft::peer"),
             ("kagero_actors", "kagero_leader::session"),
             ("kagero_actors::worker", "kagero_volumes::moves"),
             ("kagero_keeping", "kagero_epochs::recovery"),
             ("kagero_keeping::backup", "kagero_volumes::backup::depot"),
             ("kagero::actors::leader::session", "kagero_leader::session"),
             ("kagero::env", "kagero_cloud::aws"),
-            ("kagero_actors::raft", "kagero_cluster::raft::peer"),
-            ("kagero::actors::raft", "kagero_cluster::raft::peer"),
-            ("kagero::env::docker", "kagero_host::docker"),
+            ("kagero_actors::raft", "kagero_replica::raft::peer"),
+            ("kagero::actors::raft", "kagero_replica::raft::peer"),
+            ("kagero::env::docker", "kagero_linux::docker"),
             ("kagero::http::watch", "kagero_http::objects::watch"),
+            ("kagero_env::tls", "kagero_transport::tls"),
+            ("kagero_node", "kagero_assembly::stop"),
+            ("kagero_machine::worker", "kagero_local_pods::worker::agent"),
             ("kagero::cli::run", "kagero::cli::run"),
             ("kagero_leader::watchman", "kagero_leader::monitor"),
             (
@@ -168,7 +180,7 @@ mod tests {
             let targets = parse(filter).unwrap();
             let debugs = |module| targets.would_enable(module, &Level::DEBUG);
             assert!(debugs("kagero_leader::session"), "{filter}");
-            assert!(!debugs("kagero_cluster::raft"), "{filter}");
+            assert!(!debugs("kagero_replica::raft"), "{filter}");
         }
     }
 }

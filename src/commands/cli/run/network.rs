@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use kagero_env::data_plane::mode::{PodNetworkMode, is_public};
-use kagero_host::node_network::default_address;
+use kagero_interfaces::data_plane::mode::{PodNetworkMode, is_public};
+use kagero_linux::node_network::default_address;
 use kagero_pod_network::Ranges;
 use kagero_settings::values::{PublicAddress, is_routable};
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use kagero_client::text_file;
-use kagero_env::receiver::{HttpReceiver, Receiver};
+use kagero_interfaces::receiver::{HttpReceiver, Receiver};
 use kagero_leader::monitor::{Notify, Receivers};
 use kagero_problems::notify::Format;
 use kagero_settings::choices::NotifyChoice;

@@ -7,8 +7,8 @@ use kagero_apply::manifests::folders::{self, Folders, Obstacle};
 use kagero_apply::manifests::record::Mode;
 use kagero_apply::manifests::tree;
 use kagero_client::addresses::ip;
-use kagero_env::cloud::detect::Provider;
-use kagero_env::runtime::RuntimeOptions;
+use kagero_interfaces::cloud::detect::Provider;
+use kagero_interfaces::runtime::RuntimeOptions;
 
 use super::{Run, local_snapshots, worker};
 use crate::cli::RuntimeChoice;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 use kagero_client::secret_source::SecretSource;
 use kagero_control::machines::PoolSize;
-use kagero_env::data_plane::mode::PodNetworkMode;
+use kagero_interfaces::data_plane::mode::PodNetworkMode;
 use kagero_resource::PodSecurity;
 use kagero_resource::cache::addresses::Span;
 use kagero_settings::choices::{AuditChoice, CloudChoice, UserNamespaces};

@@ -10,11 +10,11 @@ use anyhow::Context;
 use kagero_client::access::read_secret;
 use kagero_client::addresses::{ip, is_loopback};
 use kagero_client::secret_source::{FILE_RELOAD_INTERVAL, SecretSource, SecretStore};
-use kagero_env::Env;
-use kagero_env::audit::{AuditLevel, AuditLog};
-use kagero_env::objects::Objects;
-use kagero_env::sealed::SealedObjects;
-use kagero_env::tls::{ServerNames, TlsNetwork};
+use kagero_interfaces::Env;
+use kagero_interfaces::audit::{AuditLevel, AuditLog};
+use kagero_interfaces::objects::Objects;
+use kagero_interfaces::sealed::SealedObjects;
+use kagero_interfaces::tls::{ServerNames, TlsNetwork};
 use kagero_resource::plan::first_service_address;
 use kagero_settings::choices::AuditChoice;
 use kagero_trust::ClusterSecret;
@@ -101,7 +101,7 @@ impl Run {
                 warn!(
                     "INSECURE: with --insecure-listen and no secret, nothing is encrypted, and ANYONE who reaches {} or {} \
                      controls the cluster and is root on its machines. Make a secret with `kagero secret`, and use \
-                     --secret FILE on all nodes: see deploy/docs/guides/upgrade.md",
+                     --secret FILE on all nodes: see manual/docs/guides/upgrade.md",
                     self.api, self.listen
                 );
             }
@@ -128,7 +128,7 @@ impl Run {
             secret = secret.fingerprint(),
             "all connections are encrypted"
         );
-        kagero_env::task::spawn(reload_secret_loop(tls_network.clone(), store, secret));
+        kagero_interfaces::task::spawn(reload_secret_loop(tls_network.clone(), store, secret));
         env.network = tls_network;
         env.objects = env.objects.take().map(|objects| {
             let (network, entropy) = (env.network.clone(), env.entropy.clone());
@@ -210,9 +210,9 @@ async fn reload_secret_loop(
 mod tests {
     use fake_clouds::vaults::{ADDRESSES, Rights};
     use kagero_client::secret_source::VAULT_RELOAD_INTERVAL;
-    use kagero_env::cloud::vault::fake;
-    use kagero_env::network::Network;
-    use kagero_env::testing::network::TestNet;
+    use kagero_interfaces::cloud::vault::fake;
+    use kagero_interfaces::network::Network;
+    use kagero_interfaces::testing::network::TestNet;
 
     use super::*;
 

@@ -1,5 +1,5 @@
 //! Runs one node until SIGTERM: creates the production environment, and passes it with the options to
-//! [`kagero_node::start_parts`].
+//! [`kagero_assembly::start_parts`].
 
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -7,19 +7,19 @@ use std::rc::Rc;
 use anyhow::Context;
 use kagero_apply::manifests::Manifest;
 use kagero_client::addresses::ip;
-use kagero_env::checkpoint::FileCheckpoint;
-use kagero_env::devices;
-use kagero_env::hook::HookFile;
-use kagero_env::lanes::Threads;
-use kagero_env::objects::Objects;
-use kagero_env::storage_drivers::DriverSockets;
-use kagero_env::worker_threads;
+use kagero_interfaces::checkpoint::FileCheckpoint;
+use kagero_interfaces::devices;
+use kagero_interfaces::hook::HookFile;
+use kagero_interfaces::lanes::Threads;
+use kagero_interfaces::objects::Objects;
+use kagero_interfaces::storage_drivers::DriverSockets;
+use kagero_interfaces::worker_threads;
 use kagero_epochs::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
 use kagero_leader::monitor::Receivers;
-use kagero_machine::dns_command::DnsCommand;
-use kagero_machine::ingress::Spool;
-use kagero_node::{self as node};
+use kagero_local_pods::dns_command::DnsCommand;
+use kagero_local_pods::ingress::Spool;
+use kagero_assembly::{self as node};
 use kagero_trust::{ClusterSecret, JoinToken};
 use sd_notify::NotifyState;
 use tokio::time::timeout;
@@ -217,7 +217,7 @@ impl Run {
         }
         identity.record_start().await;
         let mut node = node::start_parts(env, options, parts).await?;
-        kagero_env::task::spawn(identity.record_cluster(node.entered_cluster(), keeps_copies));
+        kagero_interfaces::task::spawn(identity.record_cluster(node.entered_cluster(), keeps_copies));
         if let Some(store) = input.object_store {
             stores::start_check(store, node.warnings.clone());
         }
@@ -231,7 +231,7 @@ impl Run {
                 workers,
                 warnings: node.warnings.clone(),
             };
-            kagero_env::task::spawn(command.run());
+            kagero_interfaces::task::spawn(command.run());
         }
         info!(peer = %node.peer_address, api = %node.api_address, "listening");
         notify_systemd(&[NotifyState::Ready]);

@@ -3,13 +3,13 @@
 use std::rc::Rc;
 
 use anyhow::{Context, bail};
-use kagero_env::Env;
-use kagero_env::objects::Objects;
-use kagero_env::sealed::SealedObjects;
-use kagero_env::task::spawn;
+use kagero_interfaces::Env;
+use kagero_interfaces::objects::Objects;
+use kagero_interfaces::sealed::SealedObjects;
+use kagero_interfaces::task::spawn;
 use kagero_epochs::archive::{Archive, trial};
-use kagero_host::bucket::{self, Bucket, BucketError};
-use kagero_machine::worker::node_warnings::NodeWarnings;
+use kagero_linux::bucket::{self, Bucket, BucketError};
+use kagero_local_pods::worker::node_warnings::NodeWarnings;
 
 use super::Run;
 use crate::cli::identity::Identity;

@@ -1,7 +1,7 @@
 //! Tests for the parsing and validation of the arguments of `kagero run`.
 
 use super::*;
-use kagero_cluster::raft::state_quota::QUOTA_BYTES_MIN;
+use kagero_replica::raft::state_quota::QUOTA_BYTES_MIN;
 use std::time::Duration;
 
 fn parse(flags: &str) -> Result<Run, clap::Error> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::future::join_all;
 use kagero_agent::{ContainerState, GRACE_DEFAULT};
-use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
+use kagero_interfaces::runtime::{ContainerRuntime, RuntimeOptions};
 
 use super::{remove_path, stop_service};
 use crate::cli::run::shutdown::STOP_PODS_FILE;

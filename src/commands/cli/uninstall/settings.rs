@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::Context;
 use kagero_client::keys_file;
 use kagero_client::output::print_stderr;
-use kagero_env::runtime::RuntimeOptions;
+use kagero_interfaces::runtime::RuntimeOptions;
 
 use crate::cli::identity::{Identity, record};
 use crate::cli::reset::JOURNAL_FOLDER;

@@ -7,12 +7,12 @@ use anyhow::Context;
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_io::entropy::Entropy;
 use kagero_records::backups::{Answer, BackupList, REQUEST, STATE_NAMESPACE};
 use kagero_records::claim_backups::interval_of;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{folder_node, phase, volume_name};
 use kagero_resource::request::names;
+use kagero_transport::entropy::Entropy;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

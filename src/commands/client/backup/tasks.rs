@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use kagero_io::entropy::Entropy;
 use kagero_records::backup_tasks::{TASKS_PATH, Task, TaskCall, TaskNews};
 use kagero_records::backups::{BackupList, Outcome, RestoreReport, RestoreRequest};
 use kagero_records::claim_backups::{Access, Backup, Verified};
 use kagero_records::problems::Risk;
 use kagero_resource::request::names;
+use kagero_transport::entropy::Entropy;
 use serde_json::{Value, from_value, json};
 use tokio::time::Instant;
 

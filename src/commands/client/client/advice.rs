@@ -4,7 +4,7 @@ use std::io;
 use std::rc::Rc;
 
 use async_trait::async_trait;
-use kagero_io::network::{BoxStream, Listener, Network};
+use kagero_transport::network::{BoxStream, Listener, Network};
 
 pub(crate) struct Advised {
     network: Rc<dyn Network>,

@@ -10,9 +10,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName};
 use jiff::Timestamp;
-use kagero_io::clock::{Clock, SystemClock};
-use kagero_io::network::Network;
-use kagero_outbound::header_value;
+use kagero_http_client::header_value;
+use kagero_transport::clock::{Clock, SystemClock};
+use kagero_transport::network::Network;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -145,7 +145,7 @@ impl Login {
     /// Renews in a task of its own: a login in a browser must outlast the request that began it.
     async fn renew(self: &Rc<Self>, old: &Rc<Session>) -> Result<Rc<Session>, ClientError> {
         let (login, old) = (Rc::clone(self), Rc::clone(old));
-        let renewal = kagero_io::task::spawn(async move { login.replace(&old).await });
+        let renewal = kagero_transport::task::spawn(async move { login.replace(&old).await });
         renewal
             .await
             .map_err(|error| unauthorized(error.to_string()))?

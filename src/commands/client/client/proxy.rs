@@ -7,10 +7,10 @@ use std::rc::Rc;
 use anyhow::{Context, bail, ensure};
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::Intercept;
-use kagero_io::network::{BoxStream, Network};
-use kagero_io::tcp::Tcp;
-use kagero_io::tls::TlsClient;
-use kagero_outbound::ProxyRule;
+use kagero_http_client::ProxyRule;
+use kagero_transport::network::{BoxStream, Network};
+use kagero_transport::tcp::Tcp;
+use kagero_transport::tls::TlsClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::addresses::{host, ip};

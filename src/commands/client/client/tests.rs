@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::io;
 
 use async_trait::async_trait;
-use kagero_io::network::{BoxStream, Listener};
+use kagero_transport::network::{BoxStream, Listener};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::task::LocalSet;

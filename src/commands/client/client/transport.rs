@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use async_trait::async_trait;
-use kagero_io::network::{BoxStream, Listener, Network};
+use kagero_transport::network::{BoxStream, Listener, Network};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::TlsConnector;
@@ -143,5 +143,5 @@ fn unverifying_connector(credentials: &Credentials) -> anyhow::Result<TlsConnect
             PrivateKeyDer::from_pem_slice(key.as_bytes())?,
         )),
     };
-    Ok(Arc::new(kagero_outbound::unverified_tls_config(identity)?).into())
+    Ok(Arc::new(kagero_http_client::unverified_tls_config(identity)?).into())
 }

@@ -50,7 +50,7 @@ async fn serve(answers: Vec<(String, Vec<u8>)>) -> (Url, Rc<RefCell<Vec<String>>
     );
     let requests = Rc::<RefCell<Vec<String>>>::default();
     let log = requests.clone();
-    kagero_io::task::spawn(async move {
+    kagero_transport::task::spawn(async move {
         for (head, body) in answers {
             let (mut stream, mut request) = (
                 BufReader::new(listener.accept().await.unwrap().0),

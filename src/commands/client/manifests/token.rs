@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::path::Path;
 
-use kagero_outbound::header_value;
+use kagero_http_client::header_value;
 use reqwest::header::HeaderValue;
 use tokio::time::Instant;
 

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
 use kagero_image_format::Package;
-use kagero_io::task::run_blocking;
+use kagero_transport::task::run_blocking;
 
 const ENGINES: [&str; 2] = ["docker", "podman"];
 const ARCHIVE_ENDINGS: [&str; 4] = [".tar", ".tar.gz", ".tgz", ".tar.zst"];

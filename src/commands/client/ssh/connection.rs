@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use kagero_io::task::spawn;
+use kagero_transport::task::spawn;
 use tokio::io::{AsyncWriteExt, copy, sink};
 use tokio::net::UnixStream;
 use tokio::process::Command;

@@ -13,9 +13,9 @@ use std::time::Duration;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kagero_io::network::{BoxStream, Listener, Network};
-use kagero_io::task::spawn;
-use kagero_io::tcp::Tcp;
+use kagero_transport::network::{BoxStream, Listener, Network};
+use kagero_transport::task::spawn;
+use kagero_transport::tcp::Tcp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::time::{Instant, timeout};
 

@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kagero_io::network::{BoxStream, Network};
-use kagero_io::task::spawn;
-use kagero_io::tcp::Tcp;
+use kagero_transport::network::{BoxStream, Network};
+use kagero_transport::task::spawn;
+use kagero_transport::tcp::Tcp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::LocalSet;
 

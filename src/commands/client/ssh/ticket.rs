@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kagero_io::entropy::Entropy;
+use kagero_transport::entropy::Entropy;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use kagero_io::clock::{Clock, SystemClock};
-use kagero_io::network::Network;
-use kagero_io::tcp::Tcp;
+use kagero_transport::clock::{Clock, SystemClock};
+use kagero_transport::network::Network;
+use kagero_transport::tcp::Tcp;
 use rustix::process::{Resource, getrlimit, setrlimit, setsid};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;

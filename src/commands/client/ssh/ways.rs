@@ -8,8 +8,8 @@ use anyhow::anyhow;
 use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kagero_io::network::{BoxStream, Listener, Network};
-use kagero_io::tcp::Tcp;
+use kagero_transport::network::{BoxStream, Listener, Network};
+use kagero_transport::tcp::Tcp;
 use tokio::time::timeout;
 
 use super::Server;

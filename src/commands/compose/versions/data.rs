@@ -9,7 +9,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_client::client::Patch;
 use kagero_client::output::print_stderr;
 use kagero_client::wait::{self, Unmet, not_yet};
-use kagero_io::clock::{Clock, SystemClock};
 use kagero_records::backups::{Answer, REQUEST};
 use kagero_records::claim_backups::OWN_REQUEST_PREFIX;
 use kagero_records::claim_requests::{
@@ -17,6 +16,7 @@ use kagero_records::claim_requests::{
     present_data,
 };
 use kagero_resource::cache::storage::{LOCAL_PATH, STORAGE_PROVISIONER};
+use kagero_transport::clock::{Clock, SystemClock};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;

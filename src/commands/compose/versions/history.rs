@@ -10,7 +10,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use kagero_client::client::ClientError;
 use kagero_client::output::print_stderr;
-use kagero_io::clock::{Clock, SystemClock};
+use kagero_transport::clock::{Clock, SystemClock};
 use serde_json::{Value, json};
 
 use super::{KEY, Keys, Ledger, NAME, Services, Version, data, objects};
@@ -327,7 +327,7 @@ fn read_parts(version: &Version, contents: &[Value]) -> anyhow::Result<Vec<Value
 
 #[cfg(test)]
 mod tests {
-    use kagero_io::entropy::Entropy;
+    use kagero_transport::entropy::Entropy;
 
     use super::*;
 

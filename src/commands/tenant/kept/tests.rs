@@ -7,7 +7,6 @@ use async_trait::async_trait;
 use jiff::SignedDuration;
 use kagero_apply::{InProcess, Member};
 use kagero_client::wait::Deadline;
-use kagero_io::entropy::Entropy;
 use kagero_protocol::push::config_map_of;
 use kagero_records::losses::LOST_WRITES;
 use kagero_resource::cache::storage::{
@@ -15,6 +14,7 @@ use kagero_resource::cache::storage::{
 };
 use kagero_resource::world::World;
 use kagero_resource::{PlanInputs, PodSecurity, Reply, Request, Status, plan};
+use kagero_transport::entropy::Entropy;
 use kagero_trust::ClusterSecret;
 
 use super::places::hold_found;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::{Actor, Addr};
-use kagero_cluster::cancellation::Cancellable;
-use kagero_cluster::raft::peer::{Propose, ProposeAll, RaftPeer};
-use kagero_env::task::spawn;
+use kagero_interfaces::task::spawn;
 use kagero_protocol::messages::GetView;
+use kagero_replica::cancellation::Cancellable;
+use kagero_replica::raft::peer::{Propose, ProposeAll, RaftPeer};
 use kagero_resource::Status;
 use kagero_store::View;
 use tokio::sync::{mpsc, oneshot};

@@ -16,16 +16,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kagero_cluster::raft::cluster_view::ClusterView;
-pub(super) use kagero_cluster::raft::peer::Outcomes;
-use kagero_cluster::raft::peer::Propose;
-use kagero_cluster::raft::state_quota::WriteOrigin;
-use kagero_cluster::rpc::CommitRequest;
 use kagero_protocol::commit::{Commit, Committed, ProposeError};
 use kagero_protocol::errors::{is_not_leader, is_outcome_unknown, no_leader, outcome_unknown};
 use kagero_protocol::parts::split_by_size;
 use kagero_protocol::retired::TAKES_WARNING;
 use kagero_raft::{PeerId, Rejected};
+use kagero_replica::raft::cluster_view::ClusterView;
+pub(super) use kagero_replica::raft::peer::Outcomes;
+use kagero_replica::raft::peer::Propose;
+use kagero_replica::raft::state_quota::WriteOrigin;
+use kagero_replica::rpc::CommitRequest;
 use kagero_resource::Status;
 use kagero_store::{Operation, Outcome, ProposalId, Revision, Transaction};
 use tokio::sync::oneshot;

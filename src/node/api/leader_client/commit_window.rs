@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kagero_env::weak_map::WeakMap;
+use kagero_interfaces::weak_map::WeakMap;
 use kagero_resource::{Request, Status};
 use kagero_store::{Operation, Transaction};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -4,7 +4,7 @@
 //! through the defaults of a schema, a LimitRange or a ServiceAccount, or through a patch that copies fields.
 
 use bytes::Bytes;
-use kagero_env::memory::{Class, Memory, Reservation};
+use kagero_interfaces::memory::{Class, Memory, Reservation};
 use kagero_resource::{Plan, PlannedReply, Request, Status};
 
 use super::commit_window::written_values;

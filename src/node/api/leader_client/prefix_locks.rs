@@ -19,8 +19,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ResourceQuota;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::weak_map::WeakMap;
+use kagero_interfaces::weak_map::WeakMap;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::cache::Cached;
 use kagero_resource::plan::charged_namespace;
 use kagero_resource::plan::kind_limits::limited_prefix;

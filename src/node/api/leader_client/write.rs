@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kagero_cluster::cancellation::finish_if_dropped;
-use kagero_env::memory::Reservation;
-use kagero_env::worker_threads::catch_panic;
+use kagero_interfaces::memory::Reservation;
+use kagero_interfaces::worker_threads::catch_panic;
 use kagero_protocol::commit::ProposeError;
 use kagero_protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 use kagero_raft::{Rejected, Term};
+use kagero_replica::cancellation::finish_if_dropped;
 use kagero_resource::plan::{Batch, charged_namespace};
 use kagero_resource::request::PatchType;
 use kagero_resource::{AuthenticatedRequest, Plan, PlanInputs, PlannedReply, Reply, Status, Verb};

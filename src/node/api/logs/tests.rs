@@ -1,8 +1,8 @@
 //! Tests of streaming a container's log from the pod's node (the *writer*) to the node that requested it (the
 //! *reader*). The reader pauses or disconnects.
 
-use kagero_env::frames;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::frames;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::messages::LogOptions;
 
 use super::*;

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::removed::StopElections;
-use kagero_cluster::raft::peer::{Published, SoftState};
-use kagero_cluster::replica::StoreHandle;
 use kagero_epochs::membership::removed::is_removed;
 use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, PeerId, Role};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::removed::StopElections;
+use kagero_replica::raft::peer::{Published, SoftState};
+use kagero_replica::replica::StoreHandle;
 
 use super::StoreService;
 use crate::feed::Update;

@@ -8,17 +8,17 @@ mod window;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kagero_cluster::raft::peer::{Published, SoftState, StartRaft};
-use kagero_cluster::testing::host::env;
-use kagero_cluster::testing::peer::{recorded_peer, silent_peer};
-use kagero_cluster::testing::seed::serve_identity;
-use kagero_env::network::Listener;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::network::Listener;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::dial::{AcceptedConnection, receive_hello};
 use kagero_protocol::messages::WATCH_BACKLOG_BYTES_MAX;
 use kagero_protocol::testing::{contact, peer_address};
 use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 use kagero_raft::{ClusterId, Configuration, PeerId, Role};
+use kagero_replica::raft::peer::{Published, SoftState, StartRaft};
+use kagero_replica::testing::host::env;
+use kagero_replica::testing::peer::{recorded_peer, silent_peer};
+use kagero_replica::testing::seed::serve_identity;
 use kagero_resource::{Deletion, Options, ResourceName, Verb};
 use kagero_store::{
     Command, Event, Operation, Outcome, ProposalId, Record, Store, Transaction, View,

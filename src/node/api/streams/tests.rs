@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kagero_env::frames;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::frames;
+use kagero_interfaces::testing::network::TestNet;
 use tokio::time::timeout;
 
 use super::*;

@@ -10,10 +10,10 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use kagero_client::client::{Client, ClientError};
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::network::{BoxStream, Listener, Network};
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::network::{BoxStream, Listener, Network};
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::testing::peer_address;
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::{JoinHandle, spawn_local};

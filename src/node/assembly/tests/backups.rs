@@ -5,10 +5,10 @@ use kagero_client::backup::save::save;
 use kagero_client::backup::{CONTENT_PATH, LIST_PATH, RESTORE_PATH, restored};
 use kagero_client::client::{Client, Patch};
 use kagero_client::wait::Deadline;
-use kagero_cluster::testing::host::retry_until_ok;
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::objects::MemoryObjectStore;
 use kagero_records::backups::{BackupList, Outcome, RestoreReport};
+use kagero_replica::testing::host::retry_until_ok;
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

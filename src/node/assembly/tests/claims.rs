@@ -5,10 +5,10 @@
 //! The tests check which cluster owns the archive, and what happens if an epoch is claimed but never begins.
 
 use kagero_client::client::Client;
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::objects::MemoryObjectStore;
 use kagero_protocol::testing::peer_address;
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

@@ -6,11 +6,13 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use async_trait::async_trait;
-use kagero_cluster::testing::host::{env, eventually};
 use kagero_control::machines::PoolSize;
-use kagero_env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, StartAnswer};
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_interfaces::cloud::{
+    Cloud, CloudError, InstanceStatus, Machine, Notice, Power, StartAnswer,
+};
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::objects::MemoryObjectStore;
+use kagero_replica::testing::host::{env, eventually};
 use tokio::time::{Duration, sleep};
 
 use crate::Options;

@@ -2,13 +2,13 @@
 
 use actix::prelude::*;
 use kagero_client::client::{Client, Patch};
-use kagero_cluster::rpc::{RpcClient, RpcRequest};
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::objects::MemoryObjectStore;
 use kagero_protocol::testing::{contact, peer_address};
 use kagero_protocol::wire::{Answer, Call};
 use kagero_raft::{ClusterId, Configuration, PeerId};
+use kagero_replica::rpc::{RpcClient, RpcRequest};
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use serde_json::{Value, json};
 use tokio::time::{Duration, Instant, sleep};
 

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::rc::Rc;
 
 use kagero_client::client::Client;
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::devices::testing::{FakePlugin, Script};
-use kagero_env::devices::{Devices, Settings};
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::devices::testing::{FakePlugin, Script};
+use kagero_interfaces::devices::{Devices, Settings};
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::testing::peer_address;
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use serde_json::json;
 
 use super::host::{Host, options};
@@ -52,7 +52,7 @@ async fn wait_for(client: &Client, path: &str, pointer: &str, part: &str) {
 async fn a_pod_waits_for_the_plugin_of_a_worker_that_has_lost_its_disk() {
     let net = TestNet::default();
     let mut member_env = env(&net, 1);
-    member_env.network = net.network_as(kagero_env::network::PeerRole::Member, &secret());
+    member_env.network = net.network_as(kagero_interfaces::network::PeerRole::Member, &secret());
     let mut options = options(1);
     (options.seeds, options.init) = (vec![peer_address(1)], true);
     let member = Host::start_in(member_env, options).await;

@@ -1,10 +1,10 @@
 //! Tests that no second or empty cluster is founded: the leader calls its seeds, and a machine with a past objects.
 
-use kagero_cluster::testing::host::{env, eventually};
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::objects::MemoryObjectStore;
 use kagero_epochs::membership::joiner::precautions::Precautions;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::objects::MemoryObjectStore;
 use kagero_protocol::testing::peer_address;
+use kagero_replica::testing::host::{env, eventually};
 use tokio::time::{Duration, sleep};
 
 use crate::Parts;

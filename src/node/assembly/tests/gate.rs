@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use futures::future::join_all;
 use kagero_client::client::{Client, ClientError};
-use kagero_cluster::testing::host::retry_until_ok;
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::runtime::IdleRuntime;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::runtime::IdleRuntime;
+use kagero_replica::testing::host::retry_until_ok;
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
@@ -85,7 +85,7 @@ async fn a_node_that_the_state_does_not_reach_never_becomes_ready() {
     hosts.pop();
     sleep(Duration::from_secs(1)).await;
     net.cut_off.borrow_mut().insert(options(3).listen);
-    let mut env = kagero_cluster::testing::host::env(&net, 33);
+    let mut env = kagero_replica::testing::host::env(&net, 33);
     env.network = net.network_of("outgoing".into());
     let restarted = Host::start_in(env, options(3)).await;
     sleep(SETTLING_TIME).await;
@@ -143,7 +143,7 @@ async fn a_node_serves_the_api_with_a_failing_runtime_or_more_voters_than_the_le
     tokio::time::pause();
     let (net, mut hosts) = (TestNet::default(), Vec::new());
     for number in 1..=4 {
-        let mut env = kagero_cluster::testing::host::env(&net, number.into());
+        let mut env = kagero_replica::testing::host::env(&net, number.into());
         if number == 2 {
             let mut runtime = IdleRuntime::new(Rc::default());
             runtime.network_problem = Some("no bridge".to_owned());

@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use kagero_client::client::Client;
-use kagero_cluster::testing::host::env;
 use kagero_control::machines::MachineOptions;
-use kagero_env::Env;
-use kagero_env::clock::{Clock, SystemClock};
-use kagero_env::objects::Objects;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::Env;
+use kagero_interfaces::clock::{Clock, SystemClock};
+use kagero_interfaces::objects::Objects;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::testing::{contact, peer_address};
+use kagero_replica::testing::host::env;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 

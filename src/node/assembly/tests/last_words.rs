@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use crashing_runtime::CrashingRuntime;
 use kagero_client::client::Client;
-use kagero_cluster::replica::StoreHandle;
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_replica::replica::StoreHandle;
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use kagero_resource::cache::last_words::LAST_WORDS_PREFIX;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

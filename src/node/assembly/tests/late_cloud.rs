@@ -1,8 +1,8 @@
 //! Tests of what a node needs if its cloud answers late: a warning that arrives, and a harmless restart with a new id.
 
 use futures::future::join_all;
-use kagero_cluster::testing::host::eventually;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_replica::testing::host::eventually;
 use tokio::time::{Duration, Instant, timeout};
 
 use super::host::{Host, options};

@@ -12,9 +12,9 @@ use kagero_apply::manifests::source::{FetchError, Source};
 use kagero_apply::manifests::tree::Tree;
 use kagero_apply::manifests::{Manifest, file};
 use kagero_client::client::{Client, Patch};
-use kagero_cluster::testing::host::{env, retry_until_ok};
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_leader::manifests::follow::Repository;
+use kagero_replica::testing::host::{env, retry_until_ok};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

@@ -4,10 +4,10 @@ use std::rc::Rc;
 
 use kagero_client::client::Client;
 use kagero_client::status::items;
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::runtime::NoRuntime;
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_interfaces::runtime::NoRuntime;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::objects::MemoryObjectStore;
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use kagero_resource::cache::nodes::{ALL_NODES_PATH, NO_RUNTIME};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use async_trait::async_trait;
 use jiff::Timestamp;
 use kagero_client::client::Client;
-use kagero_cluster::testing::host::env;
-use kagero_env::clock::Clock;
-use kagero_env::cloud::{Cloud, CloudError, InstanceStatus, Notice};
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::cloud::{Cloud, CloudError, InstanceStatus, Notice};
+use kagero_interfaces::testing::network::TestNet;
+use kagero_replica::testing::host::env;
 use serde_json::Value;
 use tokio::time::{Duration, Instant, sleep};
 

@@ -2,10 +2,10 @@
 //! the Raft cluster. Node n4 is a worker, which only runs pods.
 
 use kagero_client::client::{Client, Patch};
-use kagero_cluster::testing::host::retry_until_ok;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::wire::Call;
 use kagero_protocol::workers::{PodCertificateCall, PodName};
+use kagero_replica::testing::host::retry_until_ok;
 use kagero_resource::pod_certificate::Source;
 use kagero_trust::{PodKey, certificate_pem};
 use serde_json::{Value, json};

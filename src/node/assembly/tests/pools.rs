@@ -5,11 +5,13 @@ use std::rc::Rc;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
 use kagero_control::machines::{MachineOptions, PoolSize};
-use kagero_env::clock::{Clock, SystemClock};
-use kagero_env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, StartAnswer};
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::clock::{Clock, SystemClock};
+use kagero_interfaces::cloud::{
+    Cloud, CloudError, InstanceStatus, Machine, Notice, Power, StartAnswer,
+};
+use kagero_interfaces::testing::network::TestNet;
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use serde_json::json;
 use tokio::time::{Duration, sleep};
 

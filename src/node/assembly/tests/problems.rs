@@ -6,13 +6,13 @@ use std::rc::Rc;
 use async_trait::async_trait;
 use jiff::SignedDuration;
 use kagero_client::client::Patch;
-use kagero_cluster::replica::StoreHandle;
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::receiver::{Call, Receiver, Undelivered};
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::receiver::{Call, Receiver, Undelivered};
+use kagero_interfaces::testing::network::TestNet;
 use kagero_leader::monitor::{Notify, Receivers};
 use kagero_problems::notify::Format;
 use kagero_records::problems::{Overview, PATH, TRIAL_PATH};
+use kagero_replica::replica::StoreHandle;
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

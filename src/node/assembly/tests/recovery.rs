@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use actix::prelude::*;
 use kagero_client::client::{Client, ClientError};
-use kagero_cluster::rpc::{RpcClient, RpcRequest};
-use kagero_cluster::testing::host::{eventually, retry_until_ok};
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::dial::{Connection, dial, receive_hello};
 use kagero_protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use kagero_protocol::testing::peer_address;
 use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, ToNode};
 use kagero_raft::{ClusterId, PeerId, RecoveryReport, Role};
+use kagero_replica::rpc::{RpcClient, RpcRequest};
+use kagero_replica::testing::host::{eventually, retry_until_ok};
 use serde_json::{Value, json};
 use tokio::time::{Duration, Instant, sleep};
 

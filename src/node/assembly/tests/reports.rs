@@ -1,7 +1,7 @@
 //! Tests that each node serves its own reports for monitoring programs, at its port and through `nodes/proxy`.
 
-use kagero_cluster::testing::host::retry_until_ok;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_replica::testing::host::retry_until_ok;
 
 use super::workers::{start_member_and_worker, wait_for_worker_node};
 

@@ -6,10 +6,10 @@
 
 use kagero_apply::manifests::Manifest;
 use kagero_client::client::{Client, Patch};
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::objects::MemoryObjectStore;
 use kagero_epochs::archive::{Header, decode};
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::objects::MemoryObjectStore;
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 

@@ -1,7 +1,7 @@
 //! Fills a node's state up to its quota through the API, and checks what the client and the operator see.
 
-use kagero_cluster::testing::host::retry_until_ok;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_replica::testing::host::retry_until_ok;
 use serde_json::json;
 
 use crate::Options;

@@ -12,11 +12,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kagero_client::client::{Client, Patch};
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::objects::MemoryObjectStore;
-use kagero_env::testing::runtime::IdleRuntime;
-use kagero_env::volumes::{MemoryDisk, VolumeStore};
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::objects::MemoryObjectStore;
+use kagero_interfaces::testing::runtime::IdleRuntime;
+use kagero_interfaces::volumes::{MemoryDisk, VolumeStore};
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use kagero_resource::cache::storage::{FOLLOW_PODS, RESTORE_FROM, SELECTED_NODE, USE_FOLDER};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};

@@ -7,13 +7,11 @@ use std::time::{Duration, SystemTime};
 
 use actix::Actor;
 use kagero_client::client::Client;
-use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};
-use kagero_cluster::testing::host::{env, eventually, retry_until_ok};
-use kagero_env::clock::{Clock, SystemClock};
-use kagero_env::network::{Network, PeerRole};
-use kagero_env::testing::network::TestNet;
 use kagero_epochs::archive::ListedNode;
 use kagero_epochs::membership::workers::WorkerService;
+use kagero_interfaces::clock::{Clock, SystemClock};
+use kagero_interfaces::network::{Network, PeerRole};
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::blob_sharing::{
     BlobRequest, Grant, Holder, ToAsker, TurnRequest, request_blobs,
 };
@@ -30,6 +28,8 @@ use kagero_protocol::workers::{
     CertificateRequest, PodCertificateCall, PodName, Topic, TopicRequest,
 };
 use kagero_raft::{ClusterId, Configuration, PeerId};
+use kagero_replica::rpc::{RpcClient, RpcError, RpcRequest};
+use kagero_replica::testing::host::{env, eventually, retry_until_ok};
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::{ResourceName, Status, Writer};
 use kagero_trust::{

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::cancellation::Cancellable;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};
 use kagero_protocol::errors::{outcome_unknown, stopping};
 use kagero_protocol::messages::Submit;
 use kagero_protocol::wire::{Answer, Call};
+use kagero_replica::cancellation::Cancellable;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::rpc::{RpcClient, RpcError, RpcRequest};
 use kagero_resource::{Reply, Request, Status};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

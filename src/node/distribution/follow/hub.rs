@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::dial::slowdown_for;
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::{Record, View};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
@@ -51,7 +51,7 @@ impl Hub {
         slowdown: Arc<AtomicU32>,
     ) -> mpsc::Sender<Join> {
         let (sender, mut joins) = mpsc::channel(JOINS_PER_ROUND_MAX);
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             while let Some(first) = joins.recv().await {
                 let hub = Self {
                     slowdown: slowdown.clone(),

@@ -176,10 +176,10 @@ fn trim_pod(pod: &[u8]) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
     use kagero_protocol::registration::{decode_registered_node, register};
     use kagero_protocol::testing::contact;
     use kagero_raft::PeerId;
+    use kagero_replica::testing::store::write;
     use kagero_resource::Verb;
     use kagero_store::Store;
 

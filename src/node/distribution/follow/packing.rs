@@ -11,7 +11,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::bufread::DeflateDecoder;
 use flate2::write::DeflateEncoder;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::workers::StateUpdatePart;
 use kagero_store::{Revision, View};
 use tokio::sync::OnceCell;
@@ -113,7 +113,7 @@ pub(super) fn unpacked(
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
+    use kagero_replica::testing::store::write;
     use kagero_store::Store;
 
     use super::*;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::{Actor, Addr, Recipient};
-use kagero_cluster::rpc::RpcClient;
 use kagero_protocol::dial::dial;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::wire::{FromDialler, FromListener};
 use kagero_protocol::workers::{StateUpdatePart, Topic, TopicRequest};
+use kagero_replica::rpc::RpcClient;
 use kagero_store::{Record, Revision, View};
 use rand::Rng;
 use tokio::sync::watch;
@@ -69,7 +69,7 @@ impl Subscriber {
             store_service,
             rpc_client,
         };
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let outputs = Outputs { view, member };
             tokio::select! {
                 biased;

@@ -159,8 +159,8 @@ impl Subscription {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
     use kagero_protocol::workers::Topic;
+    use kagero_replica::testing::store::write;
     use kagero_store::Store;
     use serde_json::json;
 

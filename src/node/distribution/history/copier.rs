@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_cluster::rpc::RpcRequest;
 use kagero_protocol::wire::{Answer, Call};
 use kagero_raft::PeerId;
+use kagero_replica::rpc::RpcRequest;
 use tokio::time::Instant;
 
 use super::{COPY_OFFSET_MS, History};

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use kagero_cluster::raft::cluster_view::ClusterView;
+use kagero_replica::raft::cluster_view::ClusterView;
 use prometheus::core::Collector;
 use tokio::time::Instant;
 

@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use async_trait::async_trait;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use kagero_env::objects::Pieces;
 use kagero_images::{Digest, Hasher};
+use kagero_interfaces::objects::Pieces;
 use kagero_protocol::images::{ImageCall, PushedImage};
 use kagero_protocol::push::namespace_of;
 use kagero_records::backups::{Outcome, RestoreReport, RestoreRequest};
@@ -246,7 +246,7 @@ fn is_in(image: &PushedImage, namespace: Option<&str>) -> bool {
 
 fn unreadable(blob: &Digest, error: &io::Error) -> String {
     let object = blob_object(blob);
-    if kagero_env::sealed::is_damage(error) || error.kind() == io::ErrorKind::InvalidData {
+    if kagero_interfaces::sealed::is_damage(error) || error.kind() == io::ErrorKind::InvalidData {
         return format!(
             "{object} is damaged ({error}): remove it from the store, push its image again if no node has it, and run `kagero backup save`"
         );

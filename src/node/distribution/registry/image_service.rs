@@ -5,14 +5,14 @@
 
 use actix::Recipient;
 use k8s_openapi::api::core::v1::Node;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::volumes::run_blocking;
 use kagero_images::{Blobs, Digest};
+use kagero_interfaces::volumes::run_blocking;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedImage};
 use kagero_protocol::messages::{Consistency, GetView, Submit};
 use kagero_protocol::registration::read_registration;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::{Deletion, ResourceName, Status, Verb, Writer};
 use kagero_store::{Record, Revision, View};
 use memchr::memmem;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
-use kagero_env::volumes::run_blocking;
 use kagero_images::{Digest, ImageError, Package};
+use kagero_interfaces::volumes::run_blocking;
 use kagero_protocol::images::BLOB_CHUNK_BYTES;
 use kagero_protocol::push;
 use kagero_protocol::push::{Offer, PROGRAM_NAME, Reply, STALL_TIMEOUT, StoredProgram};

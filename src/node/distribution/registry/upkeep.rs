@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::select_ok;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
 use kagero_images::Digest;
 use kagero_protocol::images::ImageCall;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::Status;
 use kagero_store::View;
 use tokio::time::{Instant, sleep, timeout};

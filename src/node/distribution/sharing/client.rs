@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use actix::Recipient;
 use futures::FutureExt;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::network::Network;
-use kagero_env::task::spawn;
-use kagero_env::timers;
-use kagero_env::volumes::run_blocking;
 use kagero_images::{BlobCache, Digest, Neighbours, Transfer, Turn, Want};
+use kagero_interfaces::network::Network;
+use kagero_interfaces::task::spawn;
+use kagero_interfaces::timers;
+use kagero_interfaces::volumes::run_blocking;
 use kagero_protocol::blob_sharing::{
     ANNOUNCED_BLOBS_MAX, BlobConnection, BlobRequest, FromAsker, Grant, Holder, ToAsker,
     TurnRequest, request_blobs,
 };
 use kagero_protocol::current_leader::{CurrentLeader, GetCurrentLeader};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 

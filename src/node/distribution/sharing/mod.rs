@@ -12,9 +12,9 @@ mod server;
 mod tracker;
 
 use bytes::Bytes;
-use kagero_env::frames::Inbox;
-use kagero_env::network::Network;
 use kagero_images::Digest;
+use kagero_interfaces::frames::Inbox;
+use kagero_interfaces::network::Network;
 use kagero_protocol::blob_sharing::{BlobRequest, ToAsker, request_blobs};
 use kagero_protocol::dial::DialError;
 

@@ -6,11 +6,11 @@ use std::io;
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use kagero_env::frames::{self, Budget, Inbox, Outbox};
-use kagero_env::network::{BoxStream, PeerRole};
-use kagero_env::volumes::run_blocking;
 use kagero_epochs::membership::workers::{WorkerService, owns_node_name};
 use kagero_images::{BlobCache, Digest};
+use kagero_interfaces::frames::{self, Budget, Inbox, Outbox};
+use kagero_interfaces::network::{BoxStream, PeerRole};
+use kagero_interfaces::volumes::run_blocking;
 use kagero_protocol::blob_sharing::{BlobRequest, FromAsker, Grant, Holder, ToAsker, TurnRequest};
 use kagero_protocol::images::BLOB_CHUNK_BYTES;
 use kagero_protocol::registration::decode_registered_node;

@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::Timestamp;
-use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError, Pieces};
+use kagero_interfaces::objects::{OPERATION_DECRYPT, Objects, ObjectsError, Pieces};
 pub use kagero_records::backups::{ListedSnapshot, SnapshotKind, VolumeBackup};
 use kagero_records::claim_backups::{Backup, FOLDER as VOLUMES_FOLDER, parse_time, time_text};
 use kagero_resource::ObjectKey;
@@ -192,7 +192,7 @@ impl Archive {
             };
             let pieces: std::io::Result<Vec<Bytes>> = pieces.try_collect().await;
             let error = |error| {
-                let is_damage = kagero_env::sealed::is_damage(&error);
+                let is_damage = kagero_interfaces::sealed::is_damage(&error);
                 let operation = if is_damage { OPERATION_DECRYPT } else { "read" };
                 self.objects.error(operation, name, &error)
             };
@@ -320,7 +320,7 @@ impl Archive {
 
 #[cfg(test)]
 mod tests {
-    use kagero_env::testing::objects::MemoryObjectStore;
+    use kagero_interfaces::testing::objects::MemoryObjectStore;
     use kagero_store::Store;
 
     use super::*;

@@ -9,8 +9,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jiff::Timestamp;
-use kagero_cluster::raft::peer::state_copy::StateCopy;
 use kagero_raft::{ClusterId, Index, Term};
+use kagero_replica::raft::peer::state_copy::StateCopy;
 use kagero_store::{RestoreError, Revision, checksum};
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use kagero_env::objects::{Objects, ObjectsError, Pieces, ReadError};
+use kagero_interfaces::objects::{Objects, ObjectsError, Pieces, ReadError};
 use kagero_raft::ClusterId;
 use kagero_records::claim_backups::Backup;
 use tokio::sync::{Mutex, watch};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
-use kagero_env::objects::OPERATION_DECRYPT;
+use kagero_interfaces::objects::OPERATION_DECRYPT;
 use kagero_raft::PeerId;
 
 use super::{Archive, ArchiveError, SMALL_OBJECT_TIMEOUT_MS};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use kagero_env::objects::Pieces;
 use kagero_images::Digest;
+use kagero_interfaces::objects::Pieces;
 
 use super::{Archive, ArchiveError};
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_backoff::Backoff;
-use kagero_cluster::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 use kagero_protocol::messages::{Applied, BecameLeader, LostLeadership};
 use kagero_protocol::registration::decode_registered_node;
+use kagero_replica::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 use kagero_store::{Event, Record};
 use tokio::time::Instant;
 

@@ -4,8 +4,8 @@
 //! This file does no I/O. `epoch/record.rs` defines where records are stored.
 
 use jiff::Timestamp;
-use kagero_cluster::epoch::record::RecordKind;
 use kagero_protocol::messages::RestoreRecord;
+use kagero_replica::epoch::record::RecordKind;
 use kagero_resource::request::time;
 use kagero_store::{Operation, View};
 use rand::RngCore;

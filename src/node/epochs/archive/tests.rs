@@ -1,11 +1,11 @@
 //! Tests the archive with an in-memory object store. The archive holds snapshots, node lists and epoch claims. A claim is an
 //! object that gives an epoch (one generation of a cluster) to one process.
 
-use kagero_env::entropy::Entropy;
-use kagero_env::network::PeerRole;
-use kagero_env::sealed::SealedObjects;
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::PeerRole;
+use kagero_interfaces::sealed::SealedObjects;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::objects::MemoryObjectStore;
 use kagero_raft::PeerId;
 use kagero_store::Operation;
 use kagero_trust::ClusterSecret;

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::local_path::{parse_owner_object_name, saved_volumes_folder};
+use kagero_replica::task_budget::spend;
 use kagero_resource::cache::claim_phase::{Phase, moved_in};
 use kagero_store::View;
 
@@ -164,8 +164,8 @@ fn parse_move<'a>(folder: &str, path: &'a str) -> Option<(&'a str, u64)> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use kagero_cluster::testing::store;
-    use kagero_env::testing::objects::MemoryObjectStore;
+    use kagero_interfaces::testing::objects::MemoryObjectStore;
+    use kagero_replica::testing::store;
     use kagero_resource::cache::storage::{LEAVING, RESTORE};
     use kagero_store::Store;
     use serde_json::{Value, json};

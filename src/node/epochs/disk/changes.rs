@@ -1,6 +1,6 @@
 //! Decides how urgently a change of the state must reach the disk, and whether it is worth a snapshot in the object store.
 
-use kagero_cluster::disk_link::{has_derived_status, is_bookkeeping};
+use kagero_replica::disk_link::{has_derived_status, is_bookkeeping};
 use kagero_store::{Event, Record, View};
 use serde_json::Value;
 

@@ -9,19 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::disk_link::VotingNodes;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::RaftPeer;
-use kagero_cluster::raft::peer::recovery::GetRaftSummary;
-use kagero_cluster::raft::peer::state_copy::StateCopy;
-use kagero_cluster::replica::StoreHandle;
 use kagero_control::{EventSource, Level, event};
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::objects::ObjectsError;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::objects::ObjectsError;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::standing::{Members, Remembered};
 use kagero_raft::{ClusterId, Configuration};
+use kagero_replica::disk_link::VotingNodes;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::RaftPeer;
+use kagero_replica::raft::peer::recovery::GetRaftSummary;
+use kagero_replica::raft::peer::state_copy::StateCopy;
+use kagero_replica::replica::StoreHandle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -76,8 +76,8 @@ pub struct CopyWriter {
 impl CopyWriter {
     /// Keeps the files up to date until the node ends.
     pub fn start(&self) {
-        kagero_env::task::spawn(self.clone().keep_members());
-        kagero_env::task::spawn(Pace::default().run(self.clone()));
+        kagero_interfaces::task::spawn(self.clone().keep_members());
+        kagero_interfaces::task::spawn(Pace::default().run(self.clone()));
     }
 
     /// Writes the last members and the last copy. The Raft peer must have retired.

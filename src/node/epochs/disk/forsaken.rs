@@ -1,10 +1,10 @@
 //! A node that joins a history without all of its own state keeps that state in a file, which is never removed, and
 //! says so.
 
-use kagero_cluster::raft::peer::snapshot::encode;
-use kagero_cluster::raft::peer::state_copy::StateCopy;
-use kagero_env::objects::ObjectsError;
+use kagero_interfaces::objects::ObjectsError;
 use kagero_raft::Position;
+use kagero_replica::raft::peer::snapshot::encode;
+use kagero_replica::raft::peer::state_copy::StateCopy;
 use kagero_store::Snapshot;
 
 use super::copy_writer::CopyWriter;

@@ -1,11 +1,11 @@
 //! A condition *marks* the Node of a member whose disk fails. The gate for restarts and the other members read it.
 
 use k8s_openapi::api::core::v1::Node;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::timers;
+use kagero_interfaces::timers;
 use kagero_protocol::gate::STATE_UNSAVED;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::registration::decode_registered_node;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::cache::nodes::condition;
 use kagero_resource::{ObjectKey, Writer};
 use kagero_store::{Revision, View};

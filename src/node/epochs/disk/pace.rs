@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use kagero_cluster::raft::peer::durability::{GetWholeLog, WholeLog};
-use kagero_cluster::raft::peer::state_copy::StateCopy;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::objects::ObjectsError;
-use kagero_env::timers;
+use kagero_interfaces::objects::ObjectsError;
+use kagero_interfaces::timers;
 use kagero_raft::{ClusterId, Term};
+use kagero_replica::raft::peer::durability::{GetWholeLog, WholeLog};
+use kagero_replica::raft::peer::state_copy::StateCopy;
+use kagero_replica::replica::StoreHandle;
 use kagero_store::{Event, View};
 use tokio::time::{Instant, sleep_until};
 

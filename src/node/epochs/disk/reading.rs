@@ -3,9 +3,9 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use kagero_cluster::journal::{self, ReplayError, Replayed};
-use kagero_env::objects::{OPERATION_DECRYPT, ObjectsError, ReadError};
+use kagero_interfaces::objects::{OPERATION_DECRYPT, ObjectsError, ReadError};
 use kagero_protocol::standing::Members;
+use kagero_replica::journal::{self, ReplayError, Replayed};
 use kagero_store::Store;
 use kagero_trust::ClusterSecret;
 

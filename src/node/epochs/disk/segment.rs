@@ -7,11 +7,11 @@
 use std::borrow::Cow;
 use std::rc::Rc;
 
-use kagero_cluster::journal::frames::{End, Reader, Writer};
-use kagero_cluster::raft::peer::state_copy::StateCopy;
-use kagero_env::objects::ObjectsError;
-use kagero_env::state_files::ReservedFiles;
+use kagero_interfaces::objects::ObjectsError;
+use kagero_interfaces::state_files::ReservedFiles;
 use kagero_raft::Position;
+use kagero_replica::journal::frames::{End, Reader, Writer};
+use kagero_replica::raft::peer::state_copy::StateCopy;
 use kagero_store::{Record, Revision, Snapshot};
 use kagero_trust::ClusterSecret;
 use serde::{Deserialize, Serialize};

@@ -6,9 +6,9 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use kagero_cluster::raft::peer::snapshot::encode;
-use kagero_cluster::raft::peer::state_copy::StateCopy;
-use kagero_env::objects::ObjectsError;
+use kagero_interfaces::objects::ObjectsError;
+use kagero_replica::raft::peer::snapshot::encode;
+use kagero_replica::raft::peer::state_copy::StateCopy;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -124,7 +124,7 @@ impl StateWriter {
         self.segment = Segment::create(&copy_writer.disk, sequence, &state).await?;
         let problem = Rc::new(RefCell::new(None));
         let reported = problem.clone();
-        let task = kagero_env::task::spawn(async move {
+        let task = kagero_interfaces::task::spawn(async move {
             while let Err(error) = write_copy(&copy_writer, sequence, BASE_SUFFIX, &state).await {
                 reported.replace(Some(error));
                 sleep(RETRY_DELAY).await;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use actix::Addr;
 use futures::future::join_all;
-use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};
 use kagero_protocol::errors::stopping;
 use kagero_protocol::standing::{AskBacking, Backing, Memory};
 use kagero_protocol::wire::Call;
 use kagero_raft::PeerId;
+use kagero_replica::rpc::{RpcClient, RpcError, RpcRequest};
 use tokio::time::Instant;
 
 /// A backer first writes to its disk, which may be busy just after a boot.

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Recipient;
-use kagero_env::Env;
-use kagero_env::entropy::Entropy;
-use kagero_env::network::Network;
-use kagero_env::tls::{TlsNetwork, WorkerCredentials};
+use kagero_interfaces::Env;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::Network;
+use kagero_interfaces::tls::{TlsNetwork, WorkerCredentials};
 use kagero_protocol::dial::dial;
 use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener};
 use kagero_protocol::workers::{CertificateRequest, IssuedCertificate};
@@ -143,7 +143,7 @@ impl CertificateRenewer {
         member_finder: Recipient<FindReplicas>,
         failure: Rc<RefCell<Option<String>>>,
     ) {
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             loop {
                 sleep(self.renew_after).await;
                 // Ask the current members first, because the seeds may be gone. No answer means that this node is

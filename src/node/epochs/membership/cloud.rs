@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use kagero_env::cloud::Cloud;
+use kagero_interfaces::cloud::Cloud;
 use kagero_protocol::wire::Contact;
 use kagero_raft::{PeerId, Status};
 use tokio::time::{Instant, timeout};

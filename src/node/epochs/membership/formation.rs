@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::rpc::{RpcClient, RpcError, RpcRequest};
 use kagero_protocol::errors::stopping;
 use kagero_protocol::wire::{Answer, Call, Contact, Identity};
 use kagero_raft::{ClusterId, Configuration, PeerId};
+use kagero_replica::rpc::{RpcClient, RpcError, RpcRequest};
 use tokio::time::Instant;
 
 /// A seed that has not answered within this time counts as silent until it is asked again.

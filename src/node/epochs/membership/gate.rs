@@ -3,7 +3,7 @@
 use actix::Recipient;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::departure::{Step, step_of_members};
 use kagero_protocol::errors::stopping;
 use kagero_protocol::gate::{self, Budget, Facts, Farewell, Process, Stop};

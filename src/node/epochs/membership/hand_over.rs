@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::join_all;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_cluster::rpc::RpcClient;
 use kagero_protocol::departure::voters_that_stay;
 use kagero_protocol::standing::HandOver;
 use kagero_protocol::wire::{Call, Contact, Identity};
 use kagero_raft::{Configuration, PeerId};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
+use kagero_replica::rpc::RpcClient;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -11,16 +11,16 @@
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::periodic::every_varying;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::raft::peer::StartRaft;
-use kagero_cluster::replica::StoreHandle;
-use kagero_cluster::rpc::RpcClient;
-use kagero_env::entropy::Entropy;
-use kagero_env::runtime::Gateway;
-use kagero_env::timers;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::runtime::Gateway;
+use kagero_interfaces::timers;
 use kagero_protocol::wire::Contact;
 use kagero_raft::{ClusterId, Configuration, PeerId};
+use kagero_replica::periodic::every_varying;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::raft::peer::StartRaft;
+use kagero_replica::replica::StoreHandle;
+use kagero_replica::rpc::RpcClient;
 pub use leader_contact::{FoundByLeader, SessionChanged};
 use phases::{Effect, Facts, Input, JoinerCore, Outcome, Setup};
 use rand::RngCore;
@@ -332,7 +332,7 @@ impl Joiner {
 
     fn start_raft(&self, message: StartRaft) {
         let (reply, exit_reason) = (self.peer.send(message), self.exit_reason.clone());
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             // `false` means that the Raft peer has refused to start. No answer means that the node is stopping.
             if reply.await == Ok(false) {
                 let reason = "it promised a later epoch than its cluster's";

@@ -6,7 +6,7 @@
 
 use actix::Recipient;
 use k8s_openapi::ByteString;
-use kagero_env::network::PeerRole;
+use kagero_interfaces::network::PeerRole;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::workers::PodCertificateCall;
 use kagero_resource::pod_certificate::{Source, Verdict};

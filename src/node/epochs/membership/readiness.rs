@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use actix::{Addr, Recipient};
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::rpc::{RpcClient, RpcError};
 use kagero_protocol::wire::{Answer, Call};
 use kagero_raft::{ClusterId, MembershipLimits};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::rpc::{RpcClient, RpcError};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -85,7 +85,7 @@ fn settle(
     places: Places,
 ) -> watch::Receiver<Option<ClusterId>> {
     let (sender, settled) = watch::channel(None);
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         if cluster.wait_for(Option::is_some).await.is_err() {
             return;
         }

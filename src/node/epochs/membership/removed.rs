@@ -11,9 +11,9 @@
 use std::collections::BTreeSet;
 
 use actix::Addr;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::rpc::RpcClient;
 use kagero_protocol::wire::Identity;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::rpc::RpcClient;
 
 use super::formation::ask_identity;
 

@@ -5,9 +5,9 @@ mod retired;
 
 use std::time::Duration;
 
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
 use kagero_protocol::gate::Stop;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::cache::nodes::is_cloud_id;
 pub use retired::wait_for_turn;
 use tokio::sync::watch;

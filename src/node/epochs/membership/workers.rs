@@ -13,18 +13,18 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
 use k8s_openapi::api::core::v1::Pod;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::network::{Network, PeerRole};
-use kagero_env::signer::Signer;
-use kagero_env::timers;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::network::{Network, PeerRole};
+use kagero_interfaces::signer::Signer;
+use kagero_interfaces::timers;
 use kagero_protocol::registration::decode_registered_node;
 use kagero_protocol::roles::Role;
 use kagero_protocol::wire::{Answer, Contact};
 use kagero_protocol::workers::{CertificateRequest, IssuedCertificate, PodName};
 use kagero_raft::{Configuration, PeerId};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::Status;
 use kagero_resource::account_token::PodTokens;
 use kagero_resource::cache::pods;
@@ -400,10 +400,10 @@ impl WorkerService {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
-    use kagero_env::data_plane::mode::{PodNetworkInfo, PodNetworkMode};
+    use kagero_interfaces::data_plane::mode::{PodNetworkInfo, PodNetworkMode};
     use kagero_protocol::registration;
     use kagero_protocol::testing::contact;
+    use kagero_replica::testing::store::write;
     use kagero_resource::Verb;
     use kagero_store::Store;
 

@@ -18,12 +18,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::periodic::every;
-use kagero_cluster::raft::peer::recovery::GetRaftSummary;
-use kagero_cluster::replica::StoreHandle;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::registration::registered_nodes;
 use kagero_raft::{RecoveryPlan, RecoveryRefused};
+use kagero_replica::periodic::every;
+use kagero_replica::raft::peer::recovery::GetRaftSummary;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::Status;
 use tokio::time::{Instant, timeout};
 
@@ -80,7 +80,7 @@ impl RecoveryCoordinator {
             Duration::from_millis(CHECK_INTERVAL_MS),
             move |_, ctx| {
                 let (peer, own_address) = (peer.clone(), ctx.address());
-                kagero_env::task::spawn(async move {
+                kagero_interfaces::task::spawn(async move {
                     // No answer means that the node is stopping.
                     if let Ok(summary) = peer.send(GetRaftSummary).await {
                         let is_leaderless = summary.is_some_and(|summary| !summary.hears_leader);
@@ -107,7 +107,7 @@ impl Handler<LeaderCheck> for RecoveryCoordinator {
             return;
         }
         let own_address = ctx.address();
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let result = try_auto_recovery(&own_address).await;
             own_address.do_send(AttemptEnded(result));
         });

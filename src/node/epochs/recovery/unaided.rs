@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::standing::Backing;
 use kagero_protocol::wire::{Answer, Call, Contact};
 use kagero_raft::{PeerId, Position, RecoveryPlan, RecoveryReport};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::Status;
 use tokio::time::{sleep, timeout};
 
@@ -30,7 +30,7 @@ fn is_leaderless(view: &ClusterView) -> bool {
 
 /// Starts the task. The node must keep a journal or copies, since it may have to start again.
 pub fn start(mut deps: Dependencies) {
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         let mut cluster_view = deps.cluster_view.clone();
         while cluster_view
             .wait_for(|view| view.as_ref().is_some_and(is_leaderless))

@@ -15,7 +15,7 @@ use actix_web::http::header::{CONNECTION, HeaderValue};
 use actix_web::{HttpMessage, HttpRequest, web};
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use kagero_env::network::Certificate;
+use kagero_interfaces::network::Certificate;
 use kagero_protocol::messages::Consistency;
 use kagero_protocol::push;
 use kagero_resource::rbac::{Access, Policy, Target};

@@ -11,7 +11,7 @@ use actix_web::dev::ServiceResponse;
 use actix_web::http::Method;
 use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::{HttpMessage, HttpRequest};
-use kagero_env::audit::AuditLevel;
+use kagero_interfaces::audit::AuditLevel;
 use kagero_resource::limits::truncated;
 use kagero_resource::request::{names, time};
 use serde::Deserialize;

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use actix_web::dev::ServiceRequest;
 use actix_web::http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN};
 use actix_web::{HttpMessage, HttpRequest, web};
-use kagero_env::network::Certificate;
+use kagero_interfaces::network::Certificate;
 use kagero_resource::rbac::{
     ANONYMOUS, AUTHENTICATED, Access, MASTERS, SERVICE_ACCOUNT_PREFIX, Target, UNAUTHENTICATED,
     User,

@@ -8,7 +8,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kagero_env::issuer::Issuer;
+use kagero_interfaces::issuer::Issuer;
 use kagero_resource::rbac::{AUTHENTICATED, User};
 use serde_json::Value;
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use actix_web::dev::ServiceResponse;
 use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::{HttpMessage, HttpRequest};
-use kagero_env::weak_map::WeakMap;
+use kagero_interfaces::weak_map::WeakMap;
 use kagero_resource::Status;
 use kagero_resource::flow::{self, Refusal, Schema, Schemas, Seats, Ticket};
 use kagero_resource::rbac::{Access, Target, User};

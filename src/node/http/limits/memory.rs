@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use kagero_env::memory::{Class, Memory, Reservation, STREAM_BYTES};
+use kagero_interfaces::memory::{Class, Memory, Reservation, STREAM_BYTES};
 use kagero_resource::Status;
 
 /// Texts up to this length are not counted. Nearly all responses and all pieces of lists are shorter.

@@ -7,7 +7,7 @@
 //! JSON text, and objects are decoded only inside one computation of `WorkerThreads`.
 
 use bytes::Bytes;
-use kagero_env::memory::Reservation;
+use kagero_interfaces::memory::Reservation;
 use kagero_resource::Status;
 use kagero_resource::custom::Resource;
 use kagero_resource::grounds::Ground;

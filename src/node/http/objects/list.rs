@@ -14,7 +14,7 @@ use actix_web::error::ErrorInternalServerError;
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use futures::stream;
-use kagero_env::memory::Reservation;
+use kagero_interfaces::memory::Reservation;
 use kagero_resource::Status;
 use kagero_store::{Revision, View};
 use serde_json::{Value, json};

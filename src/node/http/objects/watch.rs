@@ -17,7 +17,7 @@ use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use futures::{TryStreamExt, future, stream};
 use jiff::Timestamp;
-use kagero_env::memory::Reservation;
+use kagero_interfaces::memory::Reservation;
 use kagero_protocol::messages::Consistency;
 use kagero_resource::Status;
 use kagero_store::{Event, Record, Revision, View};

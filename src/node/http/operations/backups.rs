@@ -4,7 +4,7 @@
 //! not enough: the client must be allowed to do everything.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use kagero_env::lanes::OnLane;
+use kagero_interfaces::lanes::OnLane;
 use kagero_protocol::messages::Consistency;
 use kagero_records::backup_tasks::{MarkedList, TaskCall};
 use kagero_records::backups::RestoreRequest;
@@ -110,7 +110,7 @@ pub(crate) async fn restore(
     let live = context.view(Consistency::Linearizable).await?;
     // A restore goes on if its client leaves, so that the objects get their owners.
     let restoring = backups.call(|backups| {
-        kagero_env::task::spawn(async move { backups.restore(restore, live).await })
+        kagero_interfaces::task::spawn(async move { backups.restore(restore, live).await })
     });
     let result = restoring.await?;
     let report = result.map_err(|error| Status::internal(error.to_string()))??;

@@ -1,7 +1,7 @@
 //! `/kagero/v1/history`: the series behind the charts of `kagero ui`, from this node's memory.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use kagero_keeping::history::Range;
+use kagero_distribution::history::Range;
 use kagero_resource::Status;
 
 use crate::context::Context;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use actix_web::http::header::UPGRADE;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
-use kagero_env::memory::Class;
+use kagero_interfaces::memory::Class;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::push::{PROGRAM_NAME, PROTOCOL};
 use kagero_resource::Status;
@@ -54,7 +54,7 @@ pub(crate) async fn push(request: HttpRequest, context: web::Data<Context>) -> A
         let bytes_max = context.extras.image_bytes_max;
         // The registry's task outlives the connection, so that it removes an unfinished blob.
         let started = registry.call(async move |registry| {
-            kagero_env::task::spawn(async move {
+            kagero_interfaces::task::spawn(async move {
                 registry
                     .receive_within(bytes_max, owner, name, far_end)
                     .await;
@@ -94,7 +94,7 @@ pub(crate) async fn store_program(request: HttpRequest, context: web::Data<Conte
     let packing = PACKING.acquire().await;
     // The registry's task outlives the request, so that it leaves no unfinished blob.
     let stored = registry.call(async move |registry| {
-        let task = kagero_env::task::spawn(async move {
+        let task = kagero_interfaces::task::spawn(async move {
             let _packing = packing;
             registry.store_program(bytes_max, owner, pack).await
         });

@@ -13,9 +13,9 @@ use actix_web::http::header::HOST;
 use actix_web::{HttpRequest, HttpResponse, web};
 use futures::stream;
 use kagero_api::nodes::{node_at, report_port};
-use kagero_env::exec::{Exec, ExecOutput};
-use kagero_env::lanes::OnLane;
-use kagero_keeping::history::History;
+use kagero_distribution::history::History;
+use kagero_interfaces::exec::{Exec, ExecOutput};
+use kagero_interfaces::lanes::OnLane;
 use kagero_protocol::messages::Consistency;
 use kagero_protocol::streams::{ConnectStream, NodeReport, OpenStream, StreamTarget};
 use kagero_resource::Status;
@@ -42,7 +42,7 @@ pub struct LocalNode {
     /// Its copy of the charts' history, if it keeps one.
     pub history: Option<OnLane<History>>,
     /// Takes pushed images, if the node has a folder for them.
-    pub registry: Option<OnLane<kagero_keeping::registry::Registry>>,
+    pub registry: Option<OnLane<kagero_distribution::registry::Registry>>,
 }
 
 /// Whether [`at_node_port`] answers this request, and so authorizes it.

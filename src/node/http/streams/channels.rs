@@ -5,7 +5,7 @@ use std::io;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
-use kagero_env::network::BoxStream;
+use kagero_interfaces::network::BoxStream;
 use tokio::io::{ReadHalf, WriteHalf};
 
 use super::websocket::{self, Incoming};

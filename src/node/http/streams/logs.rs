@@ -51,7 +51,7 @@ pub(crate) async fn logs(call: Call) -> Result<HttpResponse, Status> {
     slot.activity().set_user(&call.context.flow);
     let abort_handle = registration.handle(); // Aborted if too many logs are read at once.
     let (sender, receiver) = mpsc::channel(1);
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         let _reservation = reservation;
         Abortable::new(forward_log(log, sender, slot), registration).await
     });

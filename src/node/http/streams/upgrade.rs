@@ -14,7 +14,7 @@ use actix_web::http::header::{self, HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures::future::LocalBoxFuture;
-use kagero_env::network::BoxStream;
+use kagero_interfaces::network::BoxStream;
 use kagero_resource::Status;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures::Stream;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::{Request, Response, StatusCode, header};
-use kagero_env::network::Remote;
+use kagero_interfaces::network::Remote;
 use kagero_resource::Status;
 
 use super::connections::InProgress;
@@ -242,7 +242,7 @@ mod tests {
 
     #[actix::test]
     async fn hyper_gets_a_long_response_in_pieces() {
-        let (slot, _) = Connections::new(1, kagero_env::memory::Memory::default())
+        let (slot, _) = Connections::new(1, kagero_interfaces::memory::Memory::default())
             .add(Ipv4Addr::LOCALHOST.into());
         let long_response = answer::json(vec![b'1'; SMALL_TEXT_BYTES + 1]);
         let mut body = to_hyper_response(long_response, slot.activity().begin()).into_body();

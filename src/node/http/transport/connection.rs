@@ -13,8 +13,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kagero_env::memory::Reservation;
-use kagero_env::network::BoxStream;
+use kagero_interfaces::memory::Reservation;
+use kagero_interfaces::network::BoxStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, Take};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
@@ -346,7 +346,7 @@ impl AsyncWrite for Connection {
 
 #[cfg(test)]
 mod tests {
-    use kagero_env::memory::{Class, Memory};
+    use kagero_interfaces::memory::{Class, Memory};
     use tokio::io::{AsyncWriteExt, duplex};
     use tokio::time::{advance, pause, timeout};
 

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{AbortHandle, AbortRegistration};
-use kagero_env::fair_tasks::TaskFlow;
-use kagero_env::memory::{CONNECTION_BYTES, Class, LIMIT_DIVISOR, Memory, STATE_PERCENT};
-use kagero_env::weak_map::WeakMap;
+use kagero_interfaces::fair_tasks::TaskFlow;
+use kagero_interfaces::memory::{CONNECTION_BYTES, Class, LIMIT_DIVISOR, Memory, STATE_PERCENT};
+use kagero_interfaces::weak_map::WeakMap;
 use kagero_store::View;
 use tokio::task::yield_now;
 use tokio::time::Instant;

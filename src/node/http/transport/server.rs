@@ -10,12 +10,12 @@ use std::time::Duration;
 use actix_service::{ServiceFactory, map_config};
 use actix_web::dev::AppConfig;
 use actix_web::web;
-use kagero_env::connection_limiter::ConnectionLimiter;
-use kagero_env::fair_tasks::{FairTasks, TaskFlow};
-use kagero_env::memory::{Class, Reservation};
-use kagero_env::network::{BoxStream, Listener};
-use kagero_env::timers;
 use kagero_ingress::{PREFACE, read_preface};
+use kagero_interfaces::connection_limiter::ConnectionLimiter;
+use kagero_interfaces::fair_tasks::{FairTasks, TaskFlow};
+use kagero_interfaces::memory::{Class, Reservation};
+use kagero_interfaces::network::{BoxStream, Listener};
+use kagero_interfaces::timers;
 use kagero_protocol::messages::Consistency;
 use kagero_resource::request::INTERNAL_USER_PREFIX;
 

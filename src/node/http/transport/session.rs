@@ -7,9 +7,9 @@ use std::rc::Rc;
 
 use futures::future::{AbortRegistration, Abortable};
 use hyper::{Request, Response, header};
-use kagero_env::connection_limiter::ConnectionGuard;
-use kagero_env::network::Remote;
-use kagero_env::worker_threads::catch_panic_async;
+use kagero_interfaces::connection_limiter::ConnectionGuard;
+use kagero_interfaces::network::Remote;
+use kagero_interfaces::worker_threads::catch_panic_async;
 
 use super::adapter::{self, Application, RequestBody, ResponseBody};
 use super::connections::InProgress;

@@ -120,7 +120,7 @@ async fn a_probe_sends_one_host_header_and_accepts_an_unfinished_body() {
 async fn an_https_probe_accepts_any_certificate_and_sends_no_name_for_an_address() {
     let generated = rcgen::generate_simple_self_signed(["pod.invalid".to_owned()]).unwrap();
     let key = generated.signing_key.serialize_der().try_into().unwrap();
-    let provider = Arc::new(kagero_outbound::tls_provider());
+    let provider = Arc::new(kagero_http_client::tls_provider());
     let tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -5,7 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-pub use kagero_io::test_network as network;
+pub use kagero_transport::test_network as network;
 
 pub mod objects;
 pub mod runtime;

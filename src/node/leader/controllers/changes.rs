@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kagero_control::{Controller, DEPENDENTS_MAX, WorkQueue};
-use kagero_env::worker_threads::catch_panic;
+use kagero_interfaces::worker_threads::catch_panic;
 use kagero_resource::cache::Change;
 use kagero_resource::{Cache, ObjectKey};
 

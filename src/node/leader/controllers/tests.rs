@@ -11,8 +11,8 @@ use actix::prelude::*;
 use kagero_control::{
     Bootstrap, Controller, DEPENDENTS_MAX, ReplicaSets, ReplicationControllers, controllers,
 };
-use kagero_env::clock::{Clock, SystemClock};
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::clock::{Clock, SystemClock};
+use kagero_interfaces::entropy::Entropy;
 use serde_json::{Value, json};
 
 use super::ControllerHost;

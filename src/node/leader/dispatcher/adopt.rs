@@ -1,10 +1,10 @@
 //! Adopts the pods that a node runs but the store has lost: writes them back, and reports the result in Events.
 
 use actix::prelude::*;
-use kagero_cluster::raft::peer::Propose;
-use kagero_cluster::raft::state_quota::WriteOrigin;
 use kagero_control::{EventSource, Level, event};
 use kagero_protocol::messages::Submit;
+use kagero_replica::raft::peer::Propose;
+use kagero_replica::raft::state_quota::WriteOrigin;
 use kagero_resource::request::time;
 
 use super::{AdoptionFinished, Dispatcher};

@@ -131,7 +131,7 @@ impl Dispatcher {
         }
         let term = *term;
         ctx.run_later(
-            kagero_env::timers::delay(CHECK_INTERVAL),
+            kagero_interfaces::timers::delay(CHECK_INTERVAL),
             move |this, ctx| {
                 let Some(leading) = this.leading.as_mut().filter(|leading| leading.term == term)
                 else {

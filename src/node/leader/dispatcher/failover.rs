@@ -8,14 +8,14 @@ use actix::prelude::*;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_cluster::raft::peer::Propose;
-use kagero_cluster::raft::state_quota::WriteOrigin;
 use kagero_control::volumes::failover::{Plan, Refill, plan};
 use kagero_control::{EventSource, Level, event};
 use kagero_protocol::commit::ProposeError;
 use kagero_protocol::messages::Submit;
 use kagero_records::losses::CLOSING_BACKUP;
 use kagero_records::volume_leases::{LEASE, VolumeLease};
+use kagero_replica::raft::peer::Propose;
+use kagero_replica::raft::state_quota::WriteOrigin;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::nodes::condition;
 use kagero_resource::cache::storage::{annotation, folder_node};
@@ -183,7 +183,7 @@ impl Dispatcher {
         if !failovers.volumes.is_empty() && !std::mem::replace(&mut failovers.is_timer_set, true) {
             let term = *term;
             ctx.run_later(
-                kagero_env::timers::delay(CHECK_INTERVAL),
+                kagero_interfaces::timers::delay(CHECK_INTERVAL),
                 move |this, ctx| {
                     if let Some(leading) =
                         this.leading.as_mut().filter(|leading| leading.term == term)

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_env::network::{Network, PeerRole};
+use kagero_interfaces::network::{Network, PeerRole};
 use kagero_protocol::dial::dial_any_role;
 use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, Identity, ToNode};
 use kagero_raft::{ClusterId, PeerId, Term};

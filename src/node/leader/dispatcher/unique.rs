@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
-use kagero_cluster::raft::peer::{GetStatus, ReadIndex};
 use kagero_protocol::errors::{not_leader, too_early_to_delete};
 use kagero_protocol::messages::Submit;
 use kagero_protocol::node_messages::{WireMap, WirePod};
 use kagero_raft::Term;
+use kagero_replica::raft::peer::{GetStatus, ReadIndex};
 use kagero_resource::cache::drain::is_held;
 use kagero_resource::cache::pods::{is_unique, node_name};
 use kagero_resource::{Cache, ObjectKey, Reply, Request, Status, Verb};

@@ -155,7 +155,7 @@ fn object_count(json: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store;
+    use kagero_replica::testing::store;
     use kagero_store::Store;
     use serde_json::{Value, json};
 

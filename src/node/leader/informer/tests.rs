@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
-use kagero_env::machine::FakeMachine;
+use kagero_interfaces::machine::FakeMachine;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::Partial;
 use kagero_store::{Command, Operation, ProposalId, Store, Transaction};

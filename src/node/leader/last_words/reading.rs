@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use actix::Recipient;
-use kagero_cluster::task_budget::spend;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::{LogOptions, OpenLog};
 use kagero_records::last_words::{TAIL_LINES_MAX, Tail};
+use kagero_replica::task_budget::spend;
 use kagero_resource::Status;
 use tokio::time::timeout;
 

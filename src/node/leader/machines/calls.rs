@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use kagero_control::machines::{Machine, Order, StartAnswer};
-use kagero_env::cloud::{Cloud, CloudError, InstanceStatus};
+use kagero_interfaces::cloud::{Cloud, CloudError, InstanceStatus};
 use kagero_resource::ObjectKey;
 
 /// The maximum number of unready nodes whose machines are looked up in one poll.

@@ -26,7 +26,7 @@ use kagero_apply::manifests::{MARKER_NAMESPACE, NAMESPACE_DEFAULT};
 use kagero_apply::{Action, InProcess};
 use kagero_backoff::Backoff;
 use kagero_control::Level;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::messages::{Consistency, GetView};
 use kagero_protocol::streams::OpenStream;
 use kagero_resource::Status;

@@ -2,13 +2,13 @@
 
 use k8s_openapi::api::core::v1::Node;
 use kagero_apply::manifests::record::Record;
-use kagero_cluster::epoch::recovery_record;
-use kagero_cluster::replica::StoreHandle;
 use kagero_epochs::archive::restore_record::{self, Kept, RECORDS_KEPT};
 use kagero_problems::{Ending, Epoch, Facts, Votes};
 use kagero_protocol::errors::{not_leader, stopping};
 use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
 use kagero_protocol::messages::{ClusterStatus, DescribeCluster};
+use kagero_replica::epoch::recovery_record;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::{Cache, Status};
 use kagero_store::View;
 use kagero_volumes::backup::overview;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use actix::Recipient;
 use jiff::Timestamp;
 use kagero_apply::sealed::{open_value, seal_value};
-use kagero_env::task::spawn;
+use kagero_interfaces::task::spawn;
 use kagero_problems::Facts;
 use kagero_protocol::messages::Submit;
 use kagero_records::backups::STATE_NAMESPACE;

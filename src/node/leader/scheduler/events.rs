@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use kagero_control::{EventSource, Level, event};
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::entropy::Entropy;
 use kagero_resource::{ObjectKey, Request};
 use kagero_schedule::{Binding, Proposal};
 

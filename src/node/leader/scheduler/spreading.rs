@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_env::worker_threads::catch_panic;
+use kagero_interfaces::worker_threads::catch_panic;
 use kagero_schedule::Surroundings;
 
 use super::{Attempt, LeaderState, Scheduler, events};

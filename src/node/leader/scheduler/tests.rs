@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
-use kagero_env::clock::SystemClock;
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::entropy::Entropy;
 use kagero_protocol::messages::Submit;
 use kagero_resource::cache::storage::{LOCAL_PATH, SELECTED_NODE};
 use kagero_resource::{ObjectKey, Writer};

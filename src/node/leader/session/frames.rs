@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use kagero_env::frames::{Outbox, SendError};
+use kagero_interfaces::frames::{Outbox, SendError};
 use kagero_protocol::node_messages::{WireMap, WirePod};
 use kagero_protocol::parts::split_by_size;
 use kagero_protocol::wire::{FromDialler, ToNode};

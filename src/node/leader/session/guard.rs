@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kagero_env::network::{Network, PeerRole};
+use kagero_interfaces::network::{Network, PeerRole};
 use kagero_protocol::node_messages::{HeldPod, NodeDescription, WirePod};
 use kagero_protocol::wire::ToLeader;
 use kagero_resource::ObjectKey;

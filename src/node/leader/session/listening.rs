@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use actix::Addr;
-use kagero_env::frames::Inbox;
+use kagero_interfaces::frames::Inbox;
 use kagero_protocol::wire::{FromListener, ToLeader};
 use tokio::time::{Instant, sleep_until};
 

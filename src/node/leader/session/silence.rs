@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::periodic::every;
 use kagero_protocol::node_messages::POLL_MS;
 use kagero_protocol::wire::ToNode;
+use kagero_replica::periodic::every;
 use serde_json::json;
 use tokio::time::Instant;
 

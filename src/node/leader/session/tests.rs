@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use kagero_control::{Controller, NodeLifecycle};
-use kagero_env::clock::SystemClock;
-use kagero_env::frames::FRAME_BYTES_MAX;
-use kagero_env::network::Listener;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::frames::FRAME_BYTES_MAX;
+use kagero_interfaces::network::Listener;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::dial::{AcceptedConnection, receive_hello};
 use kagero_protocol::node_messages::{FIRST_DESCRIPTION, POLL_MS};
 use kagero_protocol::wire::{FromDialler, FromListener};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kagero_backoff::Backoff;
-use kagero_env::clock::{Clock, SystemClock};
-use kagero_env::objects::{Objects, ObjectsError};
+use kagero_interfaces::clock::{Clock, SystemClock};
+use kagero_interfaces::objects::{Objects, ObjectsError};
 
 /// The folder of the test objects.
 const FOLDER: &str = "checks/";

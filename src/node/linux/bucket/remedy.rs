@@ -3,7 +3,7 @@
 use std::error::Error as _;
 use std::io::{self, ErrorKind};
 
-use kagero_outbound::is_untrusted_certificate;
+use kagero_http_client::is_untrusted_certificate;
 use object_store::Error;
 
 /// Why a request has failed.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kagero_outbound::{BucketConnector, ProxyRule};
+use kagero_http_client::{BucketConnector, ProxyRule};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;

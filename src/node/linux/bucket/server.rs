@@ -77,7 +77,7 @@ impl Server {
         let address = server.addrs()[0];
         let server_task = server.run();
         let handle = server_task.handle();
-        kagero_env::task::spawn(server_task);
+        kagero_interfaces::task::spawn(server_task);
         Self {
             state,
             address,

@@ -1,7 +1,7 @@
 //! Translates the Docker engine's errors. Some have a status code; others can only be recognised by their text.
 
 use bollard::errors::Error;
-use kagero_env::runtime::{PullError, SandboxError, StartError};
+use kagero_interfaces::runtime::{PullError, SandboxError, StartError};
 
 /// Whether the error says that the requested container or image does not exist.
 pub(super) fn is_missing(error: &Error) -> bool {

@@ -12,12 +12,12 @@ use bollard::errors::Error;
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
 use bollard::query_parameters::{AttachContainerOptions, ResizeContainerTTYOptions};
 use futures::{Stream, StreamExt};
-use kagero_env::exec::{
+use kagero_interfaces::exec::{
     AttachSpec, EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize,
     exec_from_stream, forward_stdin,
 };
-use kagero_env::network::Network;
-use kagero_env::tcp::Tcp;
+use kagero_interfaces::network::Network;
+use kagero_interfaces::tcp::Tcp;
 use tokio::io::AsyncWrite;
 use tokio::sync::{mpsc, watch};
 
@@ -159,7 +159,7 @@ fn bridge_streams(
     };
     let (stdin, keep_stdin_open) = stdin.unzip();
     let (sender, receiver) = mpsc::channel(EXEC_PIECES_MAX);
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         let _keep_open = (unused_input, keep_stdin_open);
         let ended = loop {
             let piece = tokio::select! {
@@ -191,7 +191,7 @@ fn forward_resizes(
     resize: impl AsyncFn(u16, u16) -> Result<(), Error> + 'static,
 ) -> watch::Sender<TerminalSize> {
     let (sender, mut sizes) = watch::channel(TerminalSize::default());
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         while sizes.changed().await.is_ok() {
             let size = *sizes.borrow_and_update();
             // An error means that the command or the container has ended.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use kagero_agent::ContainerRecord;
-use kagero_env::runtime::{FreezeError, Frozen};
+use kagero_interfaces::runtime::{FreezeError, Frozen};
 
 use super::start::{HOST_PATHS_KEY, ignore_if_ended, resume_all};
 use super::{DockerRuntime, errors};
@@ -26,7 +26,7 @@ impl DockerRuntime {
         let ids: Vec<String> = containers.iter().map(|one| one.id.clone()).collect();
         let (mark, docker) = (self.frozen.mark(ids.clone()), self.docker.clone());
         let frozen = Frozen::new(move || {
-            kagero_env::task::spawn(async move {
+            kagero_interfaces::task::spawn(async move {
                 resume_all(&docker, ids).await;
                 drop((permits, mark));
             });

@@ -3,7 +3,7 @@
 
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigCgroupnsModeEnum};
 use futures::StreamExt;
-use kagero_env::runtime::SandboxError;
+use kagero_interfaces::runtime::SandboxError;
 
 use super::{DockerRuntime, errors};
 use crate::node_network::NETWORK_CAPABILITIES;

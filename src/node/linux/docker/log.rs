@@ -10,7 +10,7 @@ use bollard::errors::Error;
 use bollard::query_parameters::{LogsOptions, WaitContainerOptions};
 use futures::StreamExt;
 use jiff::Timestamp;
-use kagero_env::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
+use kagero_interfaces::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
 use tokio::sync::mpsc;
 
 use super::errors;
@@ -102,7 +102,7 @@ fn stream_from_engine(docker: &Docker, id: &str, query: &LogQuery) -> LogPieces 
     };
     let mut log = docker.logs(id, Some(options));
     let (sender, receiver) = mpsc::channel(LOG_PIECES_MAX);
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         loop {
             let piece = tokio::select! {
                 biased;

@@ -55,15 +55,15 @@ use kagero_agent::{
     CPU_PERIOD_US, ContainerRecord, ContainerSpec, ContainerState, Exit, Inventory, Limits, PodRef,
     PodUsage, SandboxRecord, SandboxSpec, Volume,
 };
-use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use kagero_env::runtime::stats::Stats;
-use kagero_env::runtime::{
+use kagero_interfaces::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_interfaces::runtime::stats::Stats;
+use kagero_interfaces::runtime::{
     ContainerRuntime, FreezeError, Frozen, FrozenContainers, Gate, GateError, Gateway, ListError,
     LogError, LogPieces, LogQuery, NetworkError, PullError, RemoveError, ResizeError,
     RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox, StopError,
     VersionError, VolumeError, credentials_of,
 };
-use kagero_env::volumes::{VolumeStore, run_blocking};
+use kagero_interfaces::volumes::{VolumeStore, run_blocking};
 use kagero_records::image_facts::ImageFacts;
 use kagero_resource::image as image_reference;
 use tokio::sync::{OnceCell, watch};
@@ -159,7 +159,7 @@ impl DockerRuntime {
         let info = docker.info().await;
         let info = info.map_err(|error| VersionError::Unavailable(errors::text(&error)))?;
         let change_count = Rc::new(watch::Sender::new(0));
-        let event_task = kagero_env::task::spawn(events::watch_events(
+        let event_task = kagero_interfaces::task::spawn(events::watch_events(
             docker.clone(),
             options.scope.clone(),
             events::engine_time(info.system_time.as_deref()),
@@ -236,7 +236,7 @@ impl DockerRuntime {
             return Err(errors::runtime_closed());
         };
         let (docker, name) = (self.docker.clone(), name.to_owned());
-        let creation = kagero_env::task::spawn(async move {
+        let creation = kagero_interfaces::task::spawn(async move {
             let created = create_container(&docker, &name, body).await;
             drop(guard);
             created

@@ -13,8 +13,8 @@ use bollard::models::{ContainerCreateBody, ContainerSummary};
 use kagero_agent::render::fingerprint;
 use kagero_agent::{ContainerSpec, SandboxSpec};
 use kagero_containers::MountSource;
-use kagero_env::runtime::{ListError, SandboxError};
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::runtime::{ListError, SandboxError};
+use kagero_interfaces::volumes::run_blocking;
 
 use super::{DockerOptions, DockerRuntime, create, errors};
 use crate::native::pod_files;

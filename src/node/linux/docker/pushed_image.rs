@@ -1,7 +1,7 @@
 //! Brings the images of `kagero image push` into the engine, which knows no registry by their names.
 
 use bollard::query_parameters::RemoveImageOptions;
-use kagero_env::runtime::{ContainerRuntime, PullError};
+use kagero_interfaces::runtime::{ContainerRuntime, PullError};
 use tokio::sync::Mutex;
 
 use super::{DockerRuntime, errors};

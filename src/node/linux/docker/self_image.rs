@@ -11,7 +11,7 @@ use bollard::query_parameters::{
 };
 use futures::StreamExt;
 use kagero_agent::render::fingerprint;
-use kagero_env::runtime::PullError;
+use kagero_interfaces::runtime::PullError;
 use tracing::warn;
 
 use super::{DockerRuntime, Program, errors, labels};

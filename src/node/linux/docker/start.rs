@@ -21,8 +21,8 @@ use bollard::query_parameters::InspectImageOptions;
 use jiff::Timestamp;
 use kagero_agent::devices::Attachments;
 use kagero_agent::{ContainerSpec, MountSource};
-use kagero_env::runtime::{StartError, StartedContainer};
-use kagero_env::volumes::{VolumeStore, run_blocking};
+use kagero_interfaces::runtime::{StartError, StartedContainer};
+use kagero_interfaces::volumes::{VolumeStore, run_blocking};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::warn;
 
@@ -155,7 +155,7 @@ impl DockerRuntime {
         };
         // The start runs in its own task, because it must finish even if the caller is cancelled. Otherwise containers
         // would stay paused.
-        let started = kagero_env::task::spawn(async move {
+        let started = kagero_interfaces::task::spawn(async move {
             let started = pending_start.pause_writers_and_start().await;
             drop(permits);
             started

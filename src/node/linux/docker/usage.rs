@@ -4,8 +4,8 @@ use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use jiff::Timestamp;
 use kagero_agent::{PodUsage, Usage};
 use kagero_containers::Cgroup;
-use kagero_env::runtime::stats::{ContainerStats, Stats};
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::runtime::stats::{ContainerStats, Stats};
+use kagero_interfaces::volumes::run_blocking;
 
 use super::labels::{Identity, Role};
 use crate::{cgroup_usage, counters};

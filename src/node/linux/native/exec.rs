@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kagero_containers::{Containers, ExecDescription, StartError, State, resize};
-use kagero_env::exec::{
+use kagero_interfaces::exec::{
     AttachSpec, CommandIo, Exec, ExecError, ExecSpec, TerminalSize, exec_from_stream,
 };
-use kagero_env::tcp;
-use kagero_env::weak_map::WeakMap;
+use kagero_interfaces::tcp;
+use kagero_interfaces::weak_map::WeakMap;
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::unix::pipe;

@@ -5,7 +5,7 @@
 //! same values. These limits do not change a node's allocatable resources.
 
 use kagero_containers::{Resources, enclosing_cgroup, limit_cgroup};
-use kagero_env::machine::pids_max;
+use kagero_interfaces::machine::pids_max;
 use tracing::warn;
 
 /// The parent of the cgroups of all nodes on this machine. It is a sibling of systemd's `system.slice`, because the

@@ -38,21 +38,21 @@ use kagero_agent::{
     PodDiskUse, PodRef, PodUsage, SandboxRecord, SandboxSpec, SharedLimits, Supply, Volume,
 };
 use kagero_containers::{ContainerInfo, Containers, FencedPods, Settings, State};
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use kagero_env::machine::os_image;
-use kagero_env::runtime::stats::Stats;
-use kagero_env::runtime::{
+use kagero_images::{Credentials, ImageError, ImageStore};
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_interfaces::machine::os_image;
+use kagero_interfaces::runtime::stats::Stats;
+use kagero_interfaces::runtime::{
     ContainerRuntime, Fence, FreezeError, Frozen, FrozenContainers, Gate, GateError, Gateway,
     ListError, LogError, LogPieces, LogQuery, NetworkError, PullError, RemoveError, ResizeError,
     RuntimeOptions, RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox,
     StopError, VersionError, VolumeError, credentials_of,
 };
-use kagero_env::volumes::{
+use kagero_interfaces::volumes::{
     CLOSED_MODE, RuntimeFolders, VolumeStore, run_blocking, run_blocking_with_permit,
 };
-use kagero_images::{Credentials, ImageError, ImageStore};
 use kagero_records::image_facts::ImageFacts;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::warn;
@@ -152,13 +152,13 @@ impl NativeRuntime {
         let changed = Rc::new(watch::Sender::new(0));
         let keeper_problem = Rc::default();
         let tasks = vec![
-            kagero_env::task::spawn(watch_exits(
+            kagero_interfaces::task::spawn(watch_exits(
                 Arc::clone(&inner),
                 Rc::clone(&changed),
                 Rc::clone(&keeper_problem),
             )),
-            kagero_env::task::spawn(node_network::repair_loop(Arc::clone(&inner.network))),
-            kagero_env::task::spawn(image_gc_loop(Arc::clone(&inner), Rc::clone(&clock))),
+            kagero_interfaces::task::spawn(node_network::repair_loop(Arc::clone(&inner.network))),
+            kagero_interfaces::task::spawn(image_gc_loop(Arc::clone(&inner), Rc::clone(&clock))),
         ];
         Ok(Self {
             inner,

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use kagero_env::runtime::PullError;
-use kagero_env::volumes::run_blocking;
 use kagero_images::{Image, ImageError, ImageStore, Options, RemoveError};
+use kagero_interfaces::runtime::PullError;
+use kagero_interfaces::volumes::run_blocking;
 use serde_json::json;
 
 use super::{NativeRuntime, pull_error};

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use kagero_agent::SandboxSpec;
 use kagero_containers::{Mount, MountSource};
-use kagero_env::volumes::{CLOSED_MODE, VolumeStore, make_dirs};
+use kagero_interfaces::volumes::{CLOSED_MODE, VolumeStore, make_dirs};
 
 const HOSTS: &str = "hosts";
 const HOSTNAME: &str = "hostname";

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use kagero_agent::ContainerSpec;
 use kagero_containers::{ContainerInfo, Output, PodLog, State};
-use kagero_env::runtime::RuntimeOptions;
+use kagero_interfaces::runtime::RuntimeOptions;
 use tracing::warn;
 
 use super::Inner;

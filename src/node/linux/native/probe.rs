@@ -3,8 +3,8 @@
 use std::io;
 
 use kagero_containers::{ContainerDescription, ImageConfig, Output, StartError};
-use kagero_env::runtime::RuntimeOptions;
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::runtime::RuntimeOptions;
+use kagero_interfaces::volumes::run_blocking;
 use kagero_pod_network::OpenError;
 
 use super::Inner;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::io::{self, ErrorKind};
 
-use kagero_env::runtime::RuntimeOptions;
-use kagero_env::volumes::CLOSED_MODE;
+use kagero_interfaces::runtime::RuntimeOptions;
+use kagero_interfaces::volumes::CLOSED_MODE;
 
 /// The folder of containers and sandboxes, in the data directory.
 pub(super) const STATE_DIR: &str = "c";

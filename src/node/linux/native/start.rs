@@ -12,10 +12,10 @@ use kagero_containers::{
     ConfigError, ContainerDescription, Group, ImageConfig, NamespaceChoice, Resources, Sandbox,
     SandboxDescription, StartError as ContainerStartError, State,
 };
-use kagero_env::runtime::{
+use kagero_images::Image;
+use kagero_interfaces::runtime::{
     ResizeError, SandboxError, StartError, StartedContainer, StartedSandbox,
 };
-use kagero_images::Image;
 
 use super::attachments::attach;
 use super::labels::{Identity, container_id, sandbox_id};

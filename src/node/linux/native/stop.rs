@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kagero_containers::State;
-use kagero_env::runtime::StopError;
-use kagero_env::volumes::run_blocking_with_permit;
+use kagero_interfaces::runtime::StopError;
+use kagero_interfaces::volumes::run_blocking_with_permit;
 use tokio::sync::{Semaphore, watch};
 
 use super::{Inner, LOOKUP_THREADS_MAX, NativeRuntime};

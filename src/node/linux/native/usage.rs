@@ -5,9 +5,9 @@ use std::io;
 
 use kagero_agent::PodUsage;
 use kagero_containers::{Cgroup, State};
-use kagero_env::runtime::ListError;
-use kagero_env::runtime::stats::{ContainerStats, Stats};
-use kagero_env::trees;
+use kagero_interfaces::runtime::ListError;
+use kagero_interfaces::runtime::stats::{ContainerStats, Stats};
+use kagero_interfaces::trees;
 
 use super::Inner;
 use super::labels::Identity;

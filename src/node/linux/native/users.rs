@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 
 use kagero_agent::render::fingerprint;
 use kagero_agent::{USER_IDS_PER_POD, UserNamespaceMode};
-use kagero_env::machine::kernel_at_least;
-use kagero_env::runtime::RuntimeOptions;
+use kagero_interfaces::machine::kernel_at_least;
+use kagero_interfaces::runtime::RuntimeOptions;
 
 /// The maximum number of pods on one node that can have their own user ids. This is more than the usual `--max-pods`.
 const RANGES_MAX: u32 = 256;

@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use kagero_containers::PlainCommand;
-use kagero_env::exec::{Exec, ExecError, ExecSpec};
+use kagero_interfaces::exec::{Exec, ExecError, ExecSpec};
 use procfs::ProcResult;
 
 use super::ProcessRuntime;

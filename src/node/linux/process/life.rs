@@ -14,8 +14,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kagero_agent::{ContainerSpec, EXIT_CODE_UNKNOWN};
 use kagero_containers::{PlainCommand, PlainProcesses};
-use kagero_env::runtime::StartError;
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::runtime::StartError;
+use kagero_interfaces::volumes::run_blocking;
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 
@@ -130,7 +130,7 @@ impl ProcessRuntime {
         }
         let (directory, keeper) = (directory.clone(), self.keeper.clone());
         let (clock, cgroups) = (Rc::clone(&self.clock), self.cgroups);
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let process_exit = async {
                 // An error means that no keeper is running: either the process has already exited, or the keeper was
                 // killed.

@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 
 use kagero_agent::ContainerSpec;
-use kagero_env::volumes::{make_dirs, run_blocking};
+use kagero_interfaces::volumes::{make_dirs, run_blocking};
 
 use super::ProcessRuntime;
 use super::state::ContainerDirectory;

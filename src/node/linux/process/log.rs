@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use kagero_env::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
+use kagero_interfaces::volumes::run_blocking;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use tokio::sync::mpsc;
@@ -115,7 +115,7 @@ pub(super) fn open(
 ) -> LogPieces {
     let log = directory.log_file();
     let (sender, receiver) = mpsc::channel(LOG_PIECES_MAX);
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         let log_error = |error: io::Error| LogError::Engine(error.to_string());
         let (path, owned_query) = (log.clone(), query.clone());
         // Searching for lines may read the whole file.

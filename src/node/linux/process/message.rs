@@ -7,9 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use kagero_agent::{ContainerSpec, Mount, MountSource};
-use kagero_env::volumes::beneath::{make_file, open_file};
-use kagero_env::volumes::message::{read_file_tail, read_tail};
-use kagero_env::volumes::{VolumeStore, make_dirs};
+use kagero_interfaces::volumes::beneath::{make_file, open_file};
+use kagero_interfaces::volumes::message::{read_file_tail, read_tail};
+use kagero_interfaces::volumes::{VolumeStore, make_dirs};
 
 use super::links::path_inside;
 use super::state::{ContainerDirectory, MessageLocation, SavedContainer};

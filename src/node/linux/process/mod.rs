@@ -37,14 +37,16 @@ use kagero_agent::{
     SandboxRecord, SandboxSpec, Usage, Volume,
 };
 use kagero_containers::{FencedPods, PlainProcesses};
-use kagero_env::clock::Clock;
-use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use kagero_env::runtime::{
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_interfaces::runtime::{
     ContainerRuntime, Fence, FreezeError, Frozen, FrozenContainers, ListError, LogError, LogPieces,
     LogQuery, PullError, RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError,
     StartedContainer, StartedSandbox, StopError, VersionError, VolumeError,
 };
-use kagero_env::volumes::{CLOSED_MODE, PASSABLE_MODE, VolumeStore, make_dirs, run_blocking};
+use kagero_interfaces::volumes::{
+    CLOSED_MODE, PASSABLE_MODE, VolumeStore, make_dirs, run_blocking,
+};
 use kagero_resource::image;
 use tokio::sync::watch;
 use tokio::task::consume_budget;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use kagero_agent::{ContainerSpec, MountSource};
-use kagero_env::runtime::StartError;
+use kagero_interfaces::runtime::StartError;
 
 /// Refuses a container that has one of the following:
 /// - An image volume, because this runtime has no images.

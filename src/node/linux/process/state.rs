@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use kagero_agent::{ContainerSpec, PodRef};
 use kagero_containers::PlainProcesses;
-use kagero_env::trees;
-use kagero_env::volumes::run_blocking;
+use kagero_interfaces::trees;
+use kagero_interfaces::volumes::run_blocking;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! The user and group that a container's process runs as.
 
-use kagero_env::runtime::StartError;
+use kagero_interfaces::runtime::StartError;
 
 /// Parses `uid[:gid]`. Only numbers are allowed, because this runtime has no image in which to look up names.
 pub(super) fn parse_user(user: &str) -> Result<(u32, Option<u32>), StartError> {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use kagero_env::data_plane::moving::{Claim, Held, Said, Tenure};
+use kagero_interfaces::data_plane::moving::{Claim, Held, Said, Tenure};
 
 pub(super) const TICK: Duration = Duration::from_millis(200);
 /// After so many ticks without a claim, the candidates begin to ask.

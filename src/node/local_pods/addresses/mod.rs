@@ -15,9 +15,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
-use kagero_cluster::replica::{Replica, StateUpdate};
-use kagero_env::data_plane::moving::{Holdings, LocalNetwork, Said};
+use kagero_interfaces::data_plane::moving::{Holdings, LocalNetwork, Said};
 use kagero_raft::PeerId;
+use kagero_replica::replica::{Replica, StateUpdate};
 use kagero_resource::cache::addresses::{
     Assignment, LEASE_KEY_PREFIX, Offer, Purpose, Settings, fingerprint, holder_of, record_of,
 };
@@ -63,7 +63,7 @@ pub fn publish_settings(settings: Settings, incarnation: PeerId, own_node: NodeW
         settings,
         ..Offer::default()
     });
-    kagero_env::task::spawn(offer::keep_published(offers, own_node));
+    kagero_interfaces::task::spawn(offer::keep_published(offers, own_node));
 }
 
 /// The running keeper.
@@ -82,7 +82,7 @@ impl AddressKeeper {
             settings: options.settings.clone(),
             ..Offer::default()
         });
-        kagero_env::task::spawn(offer::keep_published(offers, deps.own_node.clone()));
+        kagero_interfaces::task::spawn(offer::keep_published(offers, deps.own_node.clone()));
         let task = Task {
             node: fingerprint(&deps.own_node.node),
             options,
@@ -95,7 +95,7 @@ impl AddressKeeper {
             stop_request,
             handed_over,
         };
-        kagero_env::task::spawn(task.run());
+        kagero_interfaces::task::spawn(task.run());
         Self {
             is_stopping,
             has_handed_over,
@@ -273,7 +273,7 @@ impl Task {
                 "this node has trouble with its moving addresses: {error}. Check its network device, and restart the node \
                  if the device was replaced"
             );
-            kagero_env::task::spawn(warn(self.deps.own_node.clone(), message));
+            kagero_interfaces::task::spawn(warn(self.deps.own_node.clone(), message));
         }
         result.ok()
     }

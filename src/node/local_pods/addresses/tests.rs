@@ -1,6 +1,6 @@
 //! Elections among three nodes, tick by tick. The simulation's `moving_addresses` runs them in whole nodes.
 
-use kagero_env::data_plane::moving::Held;
+use kagero_interfaces::data_plane::moving::Held;
 
 use super::*;
 

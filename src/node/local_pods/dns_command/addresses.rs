@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Node;
-use kagero_env::data_plane::mode::is_public;
+use kagero_interfaces::data_plane::mode::is_public;
 use kagero_pod_network::IpFamily;
 use kagero_resource::cache::ingresses::serves_ingresses;
 use kagero_resource::cache::nodes::{addresses_of, outside_addresses, takes_visitors};

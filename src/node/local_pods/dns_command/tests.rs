@@ -5,13 +5,13 @@ use std::io;
 
 use actix::Actor;
 use async_trait::async_trait;
-use kagero_cluster::testing::host::env;
-use kagero_cluster::testing::secured::WriteRecorder;
-use kagero_cluster::testing::store::{published, write};
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::registration::register;
 use kagero_protocol::testing::contact;
 use kagero_raft::{PeerId, Role};
+use kagero_replica::testing::host::env;
+use kagero_replica::testing::secured::WriteRecorder;
+use kagero_replica::testing::store::{published, write};
 use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE};
 use kagero_resource::{Request, Verb};
 use kagero_store::Store;
@@ -74,7 +74,7 @@ impl Cluster {
             workers: env.workers,
             warnings,
         };
-        kagero_env::task::spawn(command.run());
+        kagero_interfaces::task::spawn(command.run());
         let mut cluster = Self {
             store: Store::new(),
             view,

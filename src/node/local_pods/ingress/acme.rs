@@ -19,7 +19,6 @@ pub(super) use brake::Held;
 use due::{DueCertificate, due_certificates};
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use kagero_cluster::replica::{Objects, Replica, StoreHandle};
 use kagero_control::{EventSource, Level, event};
 use kagero_protocol::messages::Submit;
 use kagero_records::cert_manager::CertManager;
@@ -27,6 +26,7 @@ use kagero_records::traffic::{
     ACME_NAMESPACE as NAMESPACE, CHALLENGES_CONFIG_MAP, RENEW_AT_ANNOTATION, challenges_key,
 };
 use kagero_records::vitals::IngressEffect;
+use kagero_replica::replica::{Objects, Replica, StoreHandle};
 use kagero_resource::cache::ingress_hosts::HostOwners;
 use kagero_resource::limits::shorten_message;
 use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};

@@ -211,7 +211,7 @@ fn load_key_pair(view: &View, secret: &ObjectKey) -> Result<Option<KeyPair>, Str
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
+    use kagero_replica::testing::store::write;
     use kagero_store::Store;
     use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! [`GlobalRules`] closes the Ingresses that another controller's own configuration would have protected.
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use kagero_cluster::replica::{Objects, StateUpdate};
+use kagero_replica::replica::{Objects, StateUpdate};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::ingresses::{CLASS, class_of};
 use kagero_resource::validate::ingress::NGINX_PREFIX;

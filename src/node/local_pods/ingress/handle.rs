@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kagero_cluster::metrics::IngressMetrics;
 use kagero_ingress::Observer;
 use kagero_records::site_traffic::SiteTraffic;
 use kagero_records::vitals::IngressTrouble;
+use kagero_replica::metrics::IngressMetrics;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

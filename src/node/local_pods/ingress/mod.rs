@@ -40,16 +40,16 @@ use std::time::Duration;
 
 use actix::Recipient;
 pub use handle::Handle;
-use kagero_cluster::metrics::IngressMetrics;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
-use kagero_env::machine::{Machine, ThisMachine};
-use kagero_env::worker_threads::{WorkerThreads, catch_panic_async};
 pub use kagero_ingress::{AccessLog, AccessLogFormat, AddressRanges, Spool, Suspects};
 use kagero_ingress::{ConnectionTask, MemoryCheck, Settings};
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::machine::{Machine, ThisMachine};
+use kagero_interfaces::worker_threads::{WorkerThreads, catch_panic_async};
 use kagero_protocol::messages::Submit;
 use kagero_raft::PeerId;
+use kagero_replica::metrics::IngressMetrics;
+use kagero_replica::raft::cluster_view::ClusterView;
 use kagero_store::View;
 pub use own_node::withdraw;
 pub use secrets::named_secrets;
@@ -163,7 +163,7 @@ pub fn start_server_with(
     let handle = Handle::default();
     if let Some(acme) = options.acme.clone() {
         let acme_client = acme::AcmeClient::new(acme, deps.clone(), handle.troubles.clone());
-        kagero_env::task::spawn(acme_client.run());
+        kagero_interfaces::task::spawn(acme_client.run());
     }
     let connections_max = open_files_max.map_or(CONNECTIONS_MAX, |files| {
         (files / OPEN_FILES_DIVISOR) as usize
@@ -193,7 +193,7 @@ pub fn start_server_with(
     server.may_listen = may_listen;
     server.sites = handle.sites.clone();
     server.troubles = handle.troubles.clone();
-    kagero_env::task::spawn(server.run(handle.stop.subscribe()));
+    kagero_interfaces::task::spawn(server.run(handle.stop.subscribe()));
     handle
 }
 

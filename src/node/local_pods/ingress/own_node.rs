@@ -3,10 +3,10 @@
 use actix::Recipient;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_cluster::replica::Replica;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::registration::read_registration;
 use kagero_records::site_traffic::LISTENERS;
+use kagero_replica::replica::Replica;
 use kagero_resource::cache::ingresses::{SERVES_INGRESS, SERVES_OWN_ADDRESSES};
 use kagero_resource::cache::nodes::{INCARNATION, join_token};
 use kagero_resource::cache::storage::annotation;

@@ -136,7 +136,7 @@ fn load_users(view: &View, secret: &ObjectKey, has_key_per_user: bool) -> UsersR
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
+    use kagero_replica::testing::store::write;
     use kagero_store::Store;
     use serde_json::json;
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero_cluster::replica::StateUpdate;
-use kagero_cluster::task_budget::spend;
+use kagero_replica::replica::StateUpdate;
+use kagero_replica::task_budget::spend;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::split_key;
 use kagero_store::{Record, View};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_cluster::replica::StateUpdate;
 use kagero_records::traffic::ADDRESS_LEASES_PREFIX;
+use kagero_replica::replica::StateUpdate;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::addresses::{Settings, settings_key};
 use kagero_resource::cache::ingresses::{SERVES_INGRESS, SERVES_OWN_ADDRESSES};

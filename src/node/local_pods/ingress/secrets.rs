@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use kagero_cluster::replica::StateUpdate;
 pub use kagero_records::traffic::{named_secrets, store_key};
+use kagero_replica::replica::StateUpdate;
 use kagero_resource::ObjectKey;
 use kagero_store::{Revision, View};
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use kagero_cluster::replica::{Replica, StateUpdate, StoreHandle};
 use kagero_control::{EventSource, Level, event};
-use kagero_env::timers;
 use kagero_ingress::Settings;
+use kagero_interfaces::timers;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::registration::registered_nodes;
+use kagero_replica::replica::{Replica, StateUpdate, StoreHandle};
 use kagero_resource::cache::ingresses::{serves_ingresses, serves_own_addresses};
 use kagero_resource::cache::nodes::{INCARNATION, termination_notice_of};
 use kagero_resource::cache::ports::Holder;

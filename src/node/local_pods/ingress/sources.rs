@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use kagero_cluster::replica::{Objects, StateUpdate};
 use kagero_ingress::{AddressRanges, CertificateError, Pods, State, Table, WaitingRoom};
 use kagero_records::cert_manager::ISSUER_ANNOTATIONS;
+use kagero_replica::replica::{Objects, StateUpdate};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::addresses::{ADDRESS, LEASE_KEY_PREFIX, asks_for_address};
 use kagero_resource::cache::crossings::LOGIN_NAMESPACE;

@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::testing::store;
-use kagero_env::clock::SystemClock;
-use kagero_env::test_ports::reserve_address;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::test_ports::reserve_address;
 use kagero_raft::Role;
+use kagero_replica::testing::store;
 use kagero_resource::cache::ingresses::SERVES_INGRESS;
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::{Reply, Request, Status, Verb};

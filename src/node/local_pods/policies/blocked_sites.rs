@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{Ingress, IngressServiceBackend};
-use kagero_env::data_plane::{PodPolicies, Protocol};
+use kagero_interfaces::data_plane::{PodPolicies, Protocol};
 use kagero_records::vitals::{INGRESS_TROUBLES_MAX, IngressEffect, IngressTrouble};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::ingress_hosts::{backends_of, remove_acme_solvers};

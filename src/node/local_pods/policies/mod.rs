@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use kagero_cluster::replica::{Objects, Replica, StateUpdate};
-use kagero_env::data_plane::{DataPlane, PodPolicies};
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::data_plane::{DataPlane, PodPolicies};
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_records::vitals::IngressTrouble;
+use kagero_replica::replica::{Objects, Replica, StateUpdate};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::split_key;
 use kagero_store::View;

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kagero_env::data_plane::{AllowRule, Peers, PodPolicies, PodPolicy, PortRange, Protocol};
+use kagero_interfaces::data_plane::{
+    AllowRule, Peers, PodPolicies, PodPolicy, PortRange, Protocol,
+};
 use kagero_resource::ObjectKey;
 use kagero_resource::selector::Labels;
 use kagero_store::View;

@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::networking::v1::{Ingress, IngressSpec, NetworkPolicyPeer};
-use kagero_cluster::replica::StateUpdate;
-use kagero_env::data_plane::{AllowRule, Peers, PortRange, Protocol};
+use kagero_interfaces::data_plane::{AllowRule, Peers, PortRange, Protocol};
 use kagero_pod_network::gateway;
+use kagero_replica::replica::StateUpdate;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::addresses::asks_for_address;
 use kagero_resource::cache::ingresses::{
@@ -373,12 +373,12 @@ fn exposed_service(service: &[u8]) -> Option<()> {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::replica::Replica;
-    use kagero_cluster::testing::store::{published, write};
-    use kagero_env::data_plane::PodPolicies;
-    use kagero_env::worker_threads::WorkerThreads;
+    use kagero_interfaces::data_plane::PodPolicies;
+    use kagero_interfaces::worker_threads::WorkerThreads;
     use kagero_raft::{PeerId, Role};
     use kagero_records::vitals::IngressTrouble;
+    use kagero_replica::replica::Replica;
+    use kagero_replica::testing::store::{published, write};
     use kagero_resource::cache::SERVICE_NAME_LABEL;
     use kagero_resource::cache::ingresses::SERVES_INGRESS;
     use kagero_resource::cache::nodes::INCARNATION;

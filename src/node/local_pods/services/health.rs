@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_env::connection_limiter::ConnectionLimiter;
-use kagero_env::network::{BoxStream, Listener, Network};
+use kagero_interfaces::connection_limiter::ConnectionLimiter;
+use kagero_interfaces::network::{BoxStream, Listener, Network};
 use kagero_resource::ObjectKey;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -61,7 +61,7 @@ impl HealthChecks {
             _ => {
                 let (sender, receiver) = watch::channel(ready_pods);
                 let (network, name) = (self.network.clone(), service.clone());
-                kagero_env::task::spawn(serve(network, name, address, receiver));
+                kagero_interfaces::task::spawn(serve(network, name, address, receiver));
                 let open_port = OpenPort {
                     address,
                     ready_pods: sender,
@@ -108,7 +108,7 @@ async fn accept(
     let limiter = ConnectionLimiter::new(CLIENTS_MAX);
     while let Ok((stream, from)) = listener.accept().await {
         let answer = http_response(service, *ready_pods.borrow());
-        kagero_env::task::spawn(limiter.admit(from.address.ip(), async move {
+        kagero_interfaces::task::spawn(limiter.admit(from.address.ip(), async move {
             let time_limit = Duration::from_secs(CLIENT_TIMEOUT_SECONDS);
             // An error only means that the client left early.
             let _ = timeout(time_limit, respond(stream, &answer)).await;
@@ -147,8 +147,8 @@ async fn respond(mut stream: BoxStream, answer: &str) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use kagero_env::tcp::Tcp;
-    use kagero_env::test_ports::reserve_address;
+    use kagero_interfaces::tcp::Tcp;
+    use kagero_interfaces::test_ports::reserve_address;
 
     use super::*;
 

@@ -176,7 +176,7 @@ impl OwnNames for CorefileNames {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
+    use kagero_replica::testing::store::write;
     use kagero_store::Store;
     use serde_json::{from_value, json};
 

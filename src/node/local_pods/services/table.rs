@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
-use kagero_env::data_plane::{NameChanges, ServiceChanges};
+use kagero_interfaces::data_plane::{NameChanges, ServiceChanges};
 use kagero_pod_network::{Backends, Binding, DnsService, Restrictions, ServiceName, Sources};
 use kagero_resource::ObjectKey;
 

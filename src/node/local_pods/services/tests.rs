@@ -3,7 +3,7 @@
 mod load_balancers;
 mod memory;
 
-use kagero_env::data_plane::{OVERLAY_PORT, WIREGUARD_PORT};
+use kagero_interfaces::data_plane::{OVERLAY_PORT, WIREGUARD_PORT};
 use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, Protocol};
 use kagero_resource::ObjectKey;
 use serde_json::{Value, json};

@@ -10,21 +10,21 @@ use kagero_agent::{
     Action, Agent, Input, Inventory, Leases, MEASURE_INTERVAL, NodeInfo, Operation, Outcome,
     Report, Uid,
 };
-use kagero_cluster::periodic::every;
-use kagero_cluster::tasks::spawn_task;
-use kagero_env::checkpoint::Checkpoint;
-use kagero_env::clock::Clock;
-use kagero_env::cloud::{Cloud, NoCloud};
-use kagero_env::entropy::Entropy;
-use kagero_env::lanes::OnLane;
-use kagero_env::machine::Machine;
-use kagero_env::probe::{NetworkProber, Prober};
-use kagero_env::runtime::{ContainerRuntime, ListError};
-use kagero_env::tcp::Tcp;
-use kagero_env::timers;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::checkpoint::Checkpoint;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::cloud::{Cloud, NoCloud};
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::lanes::OnLane;
+use kagero_interfaces::machine::Machine;
+use kagero_interfaces::probe::{NetworkProber, Prober};
+use kagero_interfaces::runtime::{ContainerRuntime, ListError};
+use kagero_interfaces::tcp::Tcp;
+use kagero_interfaces::timers;
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::lease::LEASE_CHECK_INTERVAL_MS;
 use kagero_protocol::node_messages::{PodReport, PodReports, WritePodEvents};
+use kagero_replica::periodic::every;
+use kagero_replica::tasks::spawn_task;
 use kagero_volumes::backup::volumes::OutdatedFolders;
 use rand::Rng;
 use serde_json::json;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use kagero_agent::{Check, Verdict};
-use kagero_env::exec::{Exec, ExecError, ExecOutput, ExecSpec};
-use kagero_env::probe::Prober;
-use kagero_env::runtime::ContainerRuntime;
+use kagero_interfaces::exec::{Exec, ExecError, ExecOutput, ExecSpec};
+use kagero_interfaces::probe::Prober;
+use kagero_interfaces::runtime::ContainerRuntime;
 
 /// The maximum number of bytes of a command's output that are reported (the kubelet's `maxReadLength`).
 const OUTPUT_BYTES_MAX: usize = 10 << 10;

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use kagero_agent::ContainerSpec;
 use kagero_agent::render::env_files::{self, Reference};
-use kagero_env::runtime::ContainerRuntime;
-use kagero_env::volumes::{beneath, run_blocking};
+use kagero_interfaces::runtime::ContainerRuntime;
+use kagero_interfaces::volumes::{beneath, run_blocking};
 
 /// The pod writes these files, so they may have any size.
 const FILE_BYTES_MAX: usize = 1 << 20;

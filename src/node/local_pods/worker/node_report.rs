@@ -17,12 +17,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use jiff::Timestamp;
 use kagero_agent::{Agent, PodDiskUse, PodUsage, Resource, Supply, Usage};
-use kagero_env::clock::Clock;
-use kagero_env::exec::{EXEC_PIECES_MAX, Exec, ExecOutput};
-use kagero_env::machine::Machine;
-use kagero_env::runtime::stats::{ContainerStats, Stats};
-use kagero_env::runtime::{ContainerRuntime, ListError};
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::exec::{EXEC_PIECES_MAX, Exec, ExecOutput};
+use kagero_interfaces::machine::Machine;
+use kagero_interfaces::runtime::stats::{ContainerStats, Stats};
+use kagero_interfaces::runtime::{ContainerRuntime, ListError};
+use kagero_interfaces::worker_threads::WorkerThreads;
 use kagero_protocol::streams::NodeReport;
 use kagero_records::vitals::{DiskUse, VolumeSpace};
 use kagero_resource::{ObjectKey, Status};
@@ -99,7 +99,7 @@ impl Sample {
 
 impl Reporter {
     /// `port` is the one at which clients get the reports. `registry` has the metrics of this process.
-    pub fn new(env: &kagero_env::Env, port: u16, registry: Registry) -> Self {
+    pub fn new(env: &kagero_interfaces::Env, port: u16, registry: Registry) -> Self {
         Self {
             port,
             registry,
@@ -140,7 +140,7 @@ impl Reporter {
         let in_turn = async move {
             let (sender, text) = tokio::sync::oneshot::channel();
             // A task of its own keeps the turn until the other threads have finished, even if the client has left.
-            kagero_env::task::spawn(async move {
+            kagero_interfaces::task::spawn(async move {
                 let _turn = self.turns[report as usize].lock().await;
                 if !sender.is_closed() {
                     drop(sender.send(self.compute(report, sample, claims).await));
@@ -244,7 +244,7 @@ fn write(report: NodeReport, mut sample: Sample, registry: &Registry) -> Result<
 /// Presents a text as the output of a command, which is what a stream between two nodes carries.
 fn as_output(mut text: Bytes) -> Exec {
     let (sender, output) = mpsc::channel(EXEC_PIECES_MAX);
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         while !text.is_empty() {
             let piece = text.split_to(text.len().min(PIECE_BYTES));
             if sender.send(ExecOutput::Stdout(piece)).await.is_err() {

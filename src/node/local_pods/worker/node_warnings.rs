@@ -4,13 +4,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Recipient;
-use kagero_cluster::replica::Replica;
 use kagero_control::{EventSource, Level, event};
-use kagero_env::clock::Clock;
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::entropy::Entropy;
 use kagero_protocol::errors::stopping;
 use kagero_protocol::messages::Submit;
 use kagero_protocol::registration::decode_registered_node;
+use kagero_replica::replica::Replica;
 use kagero_resource::Status;
 use tokio::time::sleep;
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 use kagero_agent::bounds::MESSAGE_BYTES_MAX;
 use kagero_agent::devices::Attachments;
 use kagero_agent::{Check, ContainerSpec, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
-use kagero_env::clock::Clock;
-use kagero_env::cloud::{Cloud, registries};
-use kagero_env::lanes::OnLane;
-use kagero_env::probe::Prober;
-use kagero_env::runtime::{ContainerRuntime, ListError, PullError, StartError};
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::cloud::{Cloud, registries};
+use kagero_interfaces::lanes::OnLane;
+use kagero_interfaces::probe::Prober;
+use kagero_interfaces::runtime::{ContainerRuntime, ListError, PullError, StartError};
 use kagero_protocol::push::NAME_PREFIX;
 use kagero_records::image_facts::DESCRIBE_COMMAND;
 use kagero_resource::limits::without_middle;
@@ -312,7 +312,7 @@ fn pull_secret_contents(secrets: &[Arc<Data>]) -> Option<Vec<Vec<u8>>> {
 mod tests {
     use k8s_openapi::ByteString;
     use k8s_openapi::api::core::v1::Secret;
-    use kagero_env::clock::SystemClock;
+    use kagero_interfaces::clock::SystemClock;
 
     use super::*;
 

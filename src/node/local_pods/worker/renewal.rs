@@ -6,8 +6,8 @@
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
-use kagero_env::entropy::Entropy;
-use kagero_env::pod_key::pod_key;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::pod_key::pod_key;
 use kagero_resource::pod_certificate::{Part, Source, Verdict, leaf_certificate};
 use kagero_trust::{PodKey, key_pem};
 

@@ -11,11 +11,11 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_cluster::replica::{Objects, Replica};
-use kagero_env::data_plane::mode::{PodNetworkInfo, PodNetworkMode, transport};
-use kagero_env::data_plane::{DataPlane, MachineRoutes};
+use kagero_interfaces::data_plane::mode::{PodNetworkInfo, PodNetworkMode, transport};
+use kagero_interfaces::data_plane::{DataPlane, MachineRoutes};
 use kagero_pod_network::{IpFamily, Range, Transport};
 use kagero_protocol::wire::Contact;
+use kagero_replica::replica::{Objects, Replica};
 use serde::Deserialize;
 
 /// Each change computes all routes again. So changes are merged for this long for each Node, or the work of adding many

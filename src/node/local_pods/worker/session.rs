@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_env::clock::Clock;
 use kagero_epochs::membership::joiner::{EnterEpoch, FoundByLeader, Joiner, SessionChanged};
+use kagero_interfaces::clock::Clock;
 pub use kagero_protocol::current_leader::{CurrentLeader, GetCurrentLeader};
 use kagero_protocol::lease::LEASE;
 use kagero_protocol::node_messages::{

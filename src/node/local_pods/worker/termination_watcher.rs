@@ -9,9 +9,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::periodic::every;
-use kagero_env::cloud::{Cloud, CloudError, Notice};
 use kagero_epochs::membership::leadership_transfer::{Leaving, SetLeaving};
+use kagero_interfaces::cloud::{Cloud, CloudError, Notice};
+use kagero_replica::periodic::every;
 use kagero_resource::cache::nodes::DRAIN_PERIOD_MAX;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -289,7 +289,7 @@ mod tests {
     use std::cell::RefCell;
 
     use async_trait::async_trait;
-    use kagero_env::cloud::InstanceStatus;
+    use kagero_interfaces::cloud::InstanceStatus;
     use tokio::sync::mpsc;
 
     use super::*;

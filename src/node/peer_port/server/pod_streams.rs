@@ -12,12 +12,12 @@ use actix::Addr;
 use futures::FutureExt;
 use kagero_api::logs::serve_log;
 use kagero_api::streams::serve_stream;
-use kagero_env::clock::Clock;
-use kagero_env::exec::{ExecError, ExecOutput};
-use kagero_env::frames::{Inbox, Outbox};
-use kagero_env::memory::{Class, Memory, STREAM_BYTES};
-use kagero_env::weak_map::WeakMap;
-use kagero_machine::worker::agent::NodeAgent;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::exec::{ExecError, ExecOutput};
+use kagero_interfaces::frames::{Inbox, Outbox};
+use kagero_interfaces::memory::{Class, Memory, STREAM_BYTES};
+use kagero_interfaces::weak_map::WeakMap;
+use kagero_local_pods::worker::agent::NodeAgent;
 use kagero_protocol::messages::OpenLog;
 use kagero_protocol::streams::{FromPod, OpenStream};
 use kagero_protocol::wire::{FromDialler, FromListener};
@@ -128,8 +128,8 @@ impl Slot<'_> {
 mod tests {
     use std::future::pending;
 
-    use kagero_env::clock::SystemClock;
-    use kagero_env::memory::LIMIT_DIVISOR;
+    use kagero_interfaces::clock::SystemClock;
+    use kagero_interfaces::memory::LIMIT_DIVISOR;
 
     use super::*;
 

@@ -164,7 +164,7 @@ fn create_class(
 
 #[cfg(test)]
 mod tests {
-    use kagero_env::entropy::Entropy;
+    use kagero_interfaces::entropy::Entropy;
     use kagero_store::Store;
 
     use super::*;

@@ -100,7 +100,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use bytes::Bytes;
-    use kagero_env::entropy::Entropy;
+    use kagero_interfaces::entropy::Entropy;
     use kagero_raft::{ClusterId, Configuration, Evidence, Position, ProcessInfo, RaftSummary};
     use kagero_store::Store;
 

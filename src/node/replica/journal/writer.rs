@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kagero_env::lanes::LaneEnv;
-use kagero_env::state_files::JournalFolder;
+use kagero_interfaces::lanes::LaneEnv;
+use kagero_interfaces::state_files::JournalFolder;
 use kagero_raft::{ClusterId, Entry, Index, Raft, Term};
 use kagero_store::{Encoder, Store};
 use serde::Serialize;

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use commit_notices::{DelayedNotices, NOTICE_DELAY_MS};
-use kagero_env::entropy::Entropy;
-use kagero_env::frames::{Backoff, Inbox, Outbox, SendError};
-use kagero_env::network::Network;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::frames::{Backoff, Inbox, Outbox, SendError};
+use kagero_interfaces::network::Network;
 use kagero_protocol::dial::{Connection, DialError, PeerIntroduction, dial};
 use kagero_protocol::wire::{Contact, FromDialler, FromListener};
 use kagero_raft::{Envelope, Message as RaftMessage, Payload, PeerId};
@@ -363,8 +363,8 @@ impl Handler<Disconnected> for RaftTransport {
 mod tests {
     use std::sync::Arc;
 
-    use kagero_env::frames;
-    use kagero_env::testing::network::TestNet;
+    use kagero_interfaces::frames;
+    use kagero_interfaces::testing::network::TestNet;
     use kagero_protocol::dial::receive_hello;
     use kagero_protocol::testing::contact;
     use kagero_raft::{ClusterId, Entry, Message};

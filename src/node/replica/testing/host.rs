@@ -4,17 +4,17 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_env::Env;
-use kagero_env::checkpoint::NoCheckpoint;
-use kagero_env::clock::SystemClock;
-use kagero_env::cloud::NoCloud;
-use kagero_env::data_plane::NoDataPlane;
-use kagero_env::entropy::Entropy;
-use kagero_env::machine::NoMachine;
-use kagero_env::probe::NetworkProber;
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::runtime::IdleRuntime;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::Env;
+use kagero_interfaces::checkpoint::NoCheckpoint;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::cloud::NoCloud;
+use kagero_interfaces::data_plane::NoDataPlane;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::machine::NoMachine;
+use kagero_interfaces::probe::NetworkProber;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::runtime::IdleRuntime;
+use kagero_interfaces::worker_threads::WorkerThreads;
 pub use kagero_protocol::testing::{contact, peer_address};
 use tokio::time::sleep;
 

@@ -1,4 +1,4 @@
-//! Test doubles for actor tests. Those of the environment are in `kagero_env::testing`.
+//! Test doubles for actor tests. Those of the environment are in `kagero_interfaces::testing`.
 
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 

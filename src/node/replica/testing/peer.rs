@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use actix::prelude::*;
-use kagero_env::clock::SystemClock;
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::entropy::Entropy;
 use kagero_raft::{ClusterId, Config, Message, PeerId};
 use prometheus::Registry;
 

@@ -5,7 +5,7 @@ use std::io;
 
 use actix::prelude::*;
 use async_trait::async_trait;
-use kagero_env::network::{BoxStream, Listener, Network};
+use kagero_interfaces::network::{BoxStream, Listener, Network};
 use kagero_protocol::messages::Submit;
 use kagero_resource::{Reply, Request, Status};
 use kagero_trust::ClusterSecret;

@@ -1,6 +1,6 @@
 //! A fake seed (a node that others contact to join a cluster). It only responds with its identity.
 
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::dial::receive_hello;
 use kagero_protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 

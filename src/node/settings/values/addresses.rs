@@ -13,7 +13,7 @@ pub fn address(text: &str) -> Result<String, String> {
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'));
     let is_valid_host = ipv6_text.map_or_else(
-        || !host.is_empty() && kagero_outbound::has_only_host_characters(host),
+        || !host.is_empty() && kagero_http_client::has_only_host_characters(host),
         |ip| ip.parse::<Ipv6Addr>().is_ok(),
     );
     if !is_valid_host {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Event, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::local_path::takes_volumes;
 use kagero_control::volumes::refill::{former_nodes, origin};
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_records::claim_requests::OVERTAKEN;
+use kagero_replica::task_budget::spend;
 use kagero_resource::Status;
 use kagero_resource::cache::claim_phase::{FillAhead, Phase, Progress};
 use kagero_resource::cache::nodes::{is_ready, join_token};

@@ -18,7 +18,7 @@ pub use comparing::{Comparison, LastBackup};
 pub(crate) use files::counted;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_env::repositories::{Content, Engine, Failure, Packed, Repository, Version};
+use kagero_interfaces::repositories::{Content, Engine, Failure, Packed, Repository, Version};
 use kagero_records::claim_backups::Backup;
 use kagero_resource::ObjectKey;
 pub use member::{MemberDepot, ReadState, read_from};

@@ -10,12 +10,14 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_cluster::replica::Replica;
-use kagero_cluster::task_budget::spend;
-use kagero_env::repositories::Failure;
-use kagero_env::runtime::ContainerRuntime;
-use kagero_env::volumes::{FolderDisk, HOST_PATHS_MAX, HostMark, VolumeStore, host_path_marks};
+use kagero_interfaces::repositories::Failure;
+use kagero_interfaces::runtime::ContainerRuntime;
+use kagero_interfaces::volumes::{
+    FolderDisk, HOST_PATHS_MAX, HostMark, VolumeStore, host_path_marks,
+};
 use kagero_raft::PeerId;
+use kagero_replica::replica::Replica;
+use kagero_replica::task_budget::spend;
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::cache::storage::annotation;
 use kagero_resource::{ObjectKey, Request, Status};

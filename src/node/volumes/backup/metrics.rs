@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
 use kagero_records::claim_backups::ClaimBackups;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_store::View;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_cluster::task_budget::spend;
-use kagero_env::worker_threads::WorkerThreads;
+use kagero_interfaces::worker_threads::WorkerThreads;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
+use kagero_replica::task_budget::spend;
 use kagero_resource::Status;
 use kagero_store::{Record, View};
 use memchr::memmem;

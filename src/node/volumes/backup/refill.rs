@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
-use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::found::volume_generation;
 use kagero_control::volumes::refill::{backup_for, named_backup, refill_generation};
 use kagero_csi::attachment::Attachment;
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 use kagero_records::claim_requests::generation_ahead;
 use kagero_records::losses::{LOST_WRITES, Loss, is_recreated};
+use kagero_replica::task_budget::spend;
 use kagero_resource::cache::claim_phase::{self, Phase};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::storage::{

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub use client::RemoteDepot;
-use kagero_env::repositories::Failure;
+use kagero_interfaces::repositories::Failure;
 use kagero_records::claim_backups::Backup;
 pub use lender::Lender;
 pub use link::Members;

@@ -73,7 +73,7 @@ impl Backups {
         let (this, progress) = (self.clone(), Rc::new(Progress::default()));
         self.tasks.borrow_mut().insert(id.clone(), progress.clone());
         let started = progress.clone();
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let result = Box::pin(this.run(task, &progress)).await;
             progress.result.replace(Some(result));
             progress.changed.notify_one();

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use jiff::Timestamp;
-use kagero_env::repositories::{Capture, Engine, Failure, Version};
-use kagero_env::volumes::VolumeStore;
+use kagero_interfaces::repositories::{Capture, Engine, Failure, Version};
+use kagero_interfaces::volumes::VolumeStore;
 use kagero_records::claim_backups::Backup;
 use serde::{Deserialize, Serialize};
 

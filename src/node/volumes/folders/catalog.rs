@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use kagero_agent::{Volume, VolumeContent};
 use kagero_control::volumes::found::parse_folder_name;
-use kagero_env::runtime::ContainerRuntime;
-use kagero_env::volumes::{FolderDisk, VolumeStore};
+use kagero_interfaces::runtime::ContainerRuntime;
+use kagero_interfaces::volumes::{FolderDisk, VolumeStore};
 use kagero_records::found_folders::Rank;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::USE_FOLDER;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use kagero_control::volumes::local_path::{
     owner_object_name, parse_owner_object_name, saved_volumes_folder,
 };
-use kagero_env::objects::{Objects, ObjectsError};
+use kagero_interfaces::objects::{Objects, ObjectsError};
 use tokio::time::{sleep, timeout};
 
 use super::super::volume_support::NodeVolumes;

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::volumes::found::{claim_generation, is_first_folder, parse_folder_name};
 use kagero_control::volumes::local_path::{self, should_provision};
 use kagero_control::volumes::refill::named_backup;
-use kagero_env::repositories::Content;
+use kagero_interfaces::repositories::Content;
 use kagero_records::claim_backups::interval_of;
 use kagero_records::found_folders::Rank;
 use kagero_resource::cache::claim_phase::{Attachment, Phase, refilled_generation};

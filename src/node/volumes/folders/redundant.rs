@@ -2,7 +2,7 @@
 //! back first, which only a node with an object store of its own can do.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kagero_env::repositories::Failure;
+use kagero_interfaces::repositories::Failure;
 use kagero_records::claim_requests::held_backups;
 use tokio::time::sleep;
 

@@ -7,9 +7,9 @@ use k8s_openapi::Metadata;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_cluster::task_budget::spend;
 use kagero_control::volumes::found::{FoundFolder, NAME_PREFIX};
 use kagero_records::found_folders::Rank;
+use kagero_replica::task_budget::spend;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::storage::{
     FOUND_FOR, annotation, class_name, folder_name_of, folder_node,

@@ -41,7 +41,7 @@ pub(super) fn all_read_repositories(view: &View) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
+    use kagero_replica::testing::store::write;
     use kagero_store::Store;
 
     use super::*;

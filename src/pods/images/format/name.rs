@@ -1,4 +1,4 @@
-//! The full name of an image. The crate `kagero_image_reference` has the grammar.
+//! The full name of an image. The crate `kagero_image_name` has the grammar.
 //!
 //! A short name refers to Docker Hub: `busybox` means `docker.io/library/busybox:latest`. This module checks only the
 //! syntax, not whether the image exists.
@@ -6,8 +6,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use kagero_image_reference::PATH_BYTES_MAX;
-pub use kagero_image_reference::ReferenceError as NameError;
+use kagero_image_name::PATH_BYTES_MAX;
+pub use kagero_image_name::ReferenceError as NameError;
 
 use crate::digest::Digest;
 
@@ -41,7 +41,7 @@ impl FromStr for Reference {
         if text.parse::<Digest>().is_ok() {
             return Err(NameError::Id);
         }
-        let parts = kagero_image_reference::parse(text)?;
+        let parts = kagero_image_name::parse(text)?;
         let registry = parts.registry.unwrap_or(DOCKER_HUB);
         let digest = parts.digest.map(str::parse).transpose();
         let (true, Ok(digest)) = (can_be_dialled(registry), digest) else {
@@ -109,7 +109,7 @@ fn can_be_dialled(registry: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kagero_image_reference::TAG_BYTES_MAX;
+    use kagero_image_name::TAG_BYTES_MAX;
 
     use super::*;
 

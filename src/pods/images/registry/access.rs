@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http_auth::ChallengeRef;
 use http_auth::parser::ChallengeParser;
-use kagero_outbound::header_value;
+use kagero_http_client::header_value;
 use reqwest::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Response, Url};
 use serde::Deserialize;
@@ -86,7 +86,7 @@ impl AuthState {
     /// refused authorization. After `Ok`, the caller should retry the request.
     pub async fn renew(
         &mut self,
-        http: &kagero_outbound::Client,
+        http: &kagero_http_client::Client,
         response: &Response,
         sent_generation: u64,
         timeout: Duration,
@@ -256,7 +256,7 @@ impl TokenRequest<'_> {
     /// Fetches a token, and returns it as an `Authorization` header.
     async fn fetch_token(
         &self,
-        http: &kagero_outbound::Client,
+        http: &kagero_http_client::Client,
         login: Option<&Login>,
     ) -> Result<HeaderValue, Failure> {
         if let Some(Login::Token(token)) = login {

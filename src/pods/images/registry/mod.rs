@@ -67,7 +67,7 @@ impl Default for Timeouts {
 
 /// A client for one repository of a registry or a mirror.
 pub(crate) struct Registry {
-    http: kagero_outbound::Client,
+    http: kagero_http_client::Client,
     source: Source,
     repository: String,
     /// For the registries that `source` redirects to.
@@ -362,7 +362,7 @@ fn transport_error(error: reqwest::Error) -> ImageError {
         text = format!("{text}: {error}");
         cause = error.source();
     }
-    if kagero_outbound::is_untrusted_certificate(&error) {
+    if kagero_http_client::is_untrusted_certificate(&error) {
         text.push_str("; if you trust this server, add its certificate or its authority's to this machine (update-ca-certificates)");
     }
     ImageError::Unavailable(text)

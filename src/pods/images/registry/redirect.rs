@@ -1,7 +1,7 @@
 //! Follows redirects. reqwest's own way is not used: it sends `Authorization` again once two hops are on one host, and it
 //! cannot log in at a host on the way.
 
-use kagero_outbound::Client;
+use kagero_http_client::Client;
 use reqwest::header::{AUTHORIZATION, LOCATION};
 use reqwest::{Request, Response, Url};
 

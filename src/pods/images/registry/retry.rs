@@ -35,7 +35,7 @@ impl From<ImageError> for Failure {
 
 /// The pause that an answer asks for (RFC 9110, section 10.2.3). Zero for a 429 that does not say how long.
 pub(super) fn requested_pause(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
-    let pause = kagero_outbound::retry_after(headers);
+    let pause = kagero_http_client::retry_after(headers);
     match status {
         StatusCode::TOO_MANY_REQUESTS => Some(pause.unwrap_or_default()),
         StatusCode::SERVICE_UNAVAILABLE => pause,

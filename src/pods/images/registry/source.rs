@@ -4,8 +4,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use kagero_http_client::{Client, ProxyRule, client_builder};
 use kagero_image_format::name::DOCKER_HUB;
-use kagero_outbound::{Client, ProxyRule, client_builder};
 use reqwest::Url;
 
 use super::tls;

@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use kagero_outbound::TrustedOrSigned;
-use kagero_outbound::tls_provider;
+use kagero_http_client::TrustedOrSigned;
+use kagero_http_client::tls_provider;
 use rustls::{ClientConfig, RootCertStore};
 
 /// Settings that trust the machine's certificate authorities. Fails if the machine has none.

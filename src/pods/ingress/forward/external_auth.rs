@@ -10,7 +10,7 @@ use std::sync::Arc;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Uri};
-use kagero_outbound::header_value;
+use kagero_http_client::header_value;
 
 use super::routing::{copy_for_request, expanded_header, rewrite_or_redirect, round_robin};
 use super::variables::{Variables, escape, has_only_known_variables};

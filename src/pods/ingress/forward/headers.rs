@@ -1,7 +1,7 @@
 //! Which headers pass the proxy, and which it adds.
 
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
-use kagero_outbound::header_value;
+use kagero_http_client::header_value;
 
 use super::Client;
 use crate::http1::tokens;

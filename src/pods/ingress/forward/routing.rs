@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
-use kagero_outbound::{has_only_host_characters, header_value};
+use kagero_http_client::{has_only_host_characters, header_value};
 
 use super::variables::{Variables, is_redirect_target};
 use super::visitor::{claims_tls, passed_on_headers, visitor_behind};

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
-use kagero_outbound::AbruptEndAllowed;
+use kagero_http_client::AbruptEndAllowed;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::head::HeadError;

@@ -148,7 +148,7 @@ impl Connection {
         limits: &Limits,
     ) -> Result<Self, SendError> {
         let (gate, (reader, writer)) = (ReadGate::default(), split(stream));
-        let mut builder = kagero_outbound::http2_builder(HEADER_BYTES_MAX);
+        let mut builder = kagero_http_client::http2_builder(HEADER_BYTES_MAX);
         let handshake = builder
             .initial_max_send_streams(INITIAL_STREAMS_MAX)
             .initial_window_size(WINDOW_BYTES)

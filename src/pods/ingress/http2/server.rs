@@ -13,7 +13,7 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response};
-use kagero_outbound::header_value;
+use kagero_http_client::header_value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join};
 use tokio::time::{sleep, timeout};
 

@@ -30,7 +30,7 @@ async fn a_backend_may_have_a_version_1_certificate_but_must_have_its_key() {
     for version in [&TLS12, &TLS13] {
         for (key, expected) in [(&own.key, "\r\n\r\ndone"), (&other.key, "502 Bad Gateway")] {
             let identity = SingleCertAndKey::from(CertifiedKey::new(own.cert.clone(), key.clone()));
-            let provider = Arc::new(kagero_outbound::tls_provider());
+            let provider = Arc::new(kagero_http_client::tls_provider());
             let config = rustls::ServerConfig::builder_with_provider(provider)
                 .with_protocol_versions(&[version])
                 .unwrap()
@@ -90,7 +90,7 @@ async fn an_answer_without_a_length_may_end_after_a_record_but_not_within_one() 
     // The header of a record of 100 bytes, and one of them.
     for (last_bytes, is_whole) in [(&[][..], true), (&[23, 3, 3, 0, 100, 0], false)] {
         let identity = SingleCertAndKey::from(self_signed().unwrap());
-        let provider = Arc::new(kagero_outbound::tls_provider());
+        let provider = Arc::new(kagero_http_client::tls_provider());
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

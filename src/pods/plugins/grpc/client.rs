@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::client::{Connection, ResponseFuture, SendRequest};
 use http::StatusCode;
-use kagero_outbound::http2_builder;
+use kagero_http_client::http2_builder;
 use prost::Message;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout};

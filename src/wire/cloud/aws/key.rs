@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use jiff::Timestamp;
-use kagero_io::clock::Clock;
+use kagero_transport::clock::Clock;
 use tokio::sync::Mutex;
 
 use super::{Aws, Identity, RoleCredentials};

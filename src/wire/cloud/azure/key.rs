@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use jiff::Timestamp;
-use kagero_io::clock::Clock;
+use kagero_transport::clock::Clock;
 use reqwest::RequestBuilder;
 use serde::Deserialize;
 

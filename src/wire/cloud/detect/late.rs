@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kagero_io::clock::Clock;
+use kagero_transport::clock::Clock;
 use tokio::time::{Instant, sleep};
 
 use super::{Provider, RETRY_DELAY, connect_with};

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use hyper::{Request, Response};
-use kagero_io::clock::SystemClock;
+use kagero_transport::clock::SystemClock;
 use serde_json::{Value, json};
 
 use super::*;

@@ -5,7 +5,7 @@ use kagero_resource::Status;
 use super::Budget;
 
 const NO_COPY: &str = "it is the only member, keeps no copy of the state on its disk (it runs an earlier release, or has `local-snapshots: false`)";
-const UPGRADE_PAGE: &str = "deploy/docs/guides/upgrade.md";
+const UPGRADE_PAGE: &str = "manual/docs/guides/upgrade.md";
 
 /// Why the cluster cannot spare a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

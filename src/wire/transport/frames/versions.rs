@@ -38,7 +38,7 @@ thread_local! {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
     "an incompatible Kagero runs there: it speaks version {theirs} of the protocol between nodes, and this node version \
-     {ours}; they cannot be in one cluster, see deploy/docs/guides/upgrade.md"
+     {ours}; they cannot be in one cluster, see manual/docs/guides/upgrade.md"
 )]
 pub struct Incompatibility {
     /// The peer's version.

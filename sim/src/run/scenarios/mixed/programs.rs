@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_env::clock::Clock;
+use kagero_interfaces::clock::Clock;
 use tokio::time::sleep;
 
 use crate::world::World;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use kagero_client::client::{Client, ClientError, Patch};
-use kagero_io::clock::{Clock, SystemClock};
-use kagero_io::entropy::Entropy;
+use kagero_transport::clock::{Clock, SystemClock};
+use kagero_transport::entropy::Entropy;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 

@@ -8,10 +8,10 @@ use std::process::Command;
 use std::rc::Rc;
 
 use anyhow::Context;
-use kagero_env::clock::Clock;
-use kagero_env::cloud::CloudError;
-use kagero_env::cloud::detect::{CONNECT_TIMEOUT, LateCloud};
-use kagero_node::Node;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::cloud::CloudError;
+use kagero_interfaces::cloud::detect::{CONNECT_TIMEOUT, LateCloud};
+use kagero_assembly::Node;
 use kagero_resource::request::time;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
@@ -66,7 +66,7 @@ impl Metadata {
     /// Tells the troubles of the start, and keeps trying the cloud. Returns only when the process must restart.
     pub(in crate::cli::run) async fn until_restart(&self, node: &Node) {
         let (troubles, warnings) = (self.troubles.clone(), node.warnings.clone());
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             troubles
                 .tell(async |reason: &str, message: &str| warnings.write(reason, message).await)
                 .await;
@@ -111,9 +111,9 @@ mod tests {
     use std::time::Duration;
 
     use fake_clouds::{Power, State, refuse};
-    use kagero_env::clock::SystemClock;
-    use kagero_env::cloud::detect::Provider;
-    use kagero_env::cloud::{Cloud, Notice, Web};
+    use kagero_interfaces::clock::SystemClock;
+    use kagero_interfaces::cloud::detect::Provider;
+    use kagero_interfaces::cloud::{Cloud, Notice, Web};
 
     use super::super::troubles::tests::events;
     use super::*;

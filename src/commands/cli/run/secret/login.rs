@@ -4,8 +4,8 @@ use std::fs;
 use std::rc::Rc;
 
 use anyhow::Context;
-use kagero_env::clock::SystemClock;
-use kagero_env::issuer::Issuer;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::issuer::Issuer;
 use kagero_http::{Login, LoginRules};
 
 use crate::cli::run::Run;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::future::pending;
 
 use async_trait::async_trait;
-use kagero_io::network::{BoxStream, Listener, Network};
+use kagero_transport::network::{BoxStream, Listener, Network};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, copy, duplex, split};
 use tokio::task::LocalSet;

@@ -1,7 +1,7 @@
 //! What a lane sees when it reads its feed late.
 
 use futures::FutureExt;
-use kagero_cluster::testing::store::write;
+use kagero_replica::testing::store::write;
 
 use super::*;
 

@@ -9,9 +9,9 @@ use kagero_agent::{
     ContainerRecord, ContainerSpec, ContainerState, Exit, Inventory, Limits, PodRef, PodUsage,
     SandboxRecord, SandboxSpec, Volume,
 };
-use kagero_env::clock::Clock;
-use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use kagero_env::runtime::{
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_interfaces::runtime::{
     ContainerRuntime, ListError, LogError, LogPieces, LogQuery, NetworkError, PullError,
     RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer,
     StartedSandbox, StopError, VersionError, VolumeError,

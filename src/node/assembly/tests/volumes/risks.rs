@@ -2,9 +2,9 @@
 
 use kagero_client::backup::restored;
 use kagero_client::wait::Deadline;
-use kagero_cluster::replica::StoreHandle;
 use kagero_records::backups::{INTERVAL, RestoreReport};
 use kagero_records::problems::Extent::{self, Everything, RecentWrites};
+use kagero_replica::replica::StoreHandle;
 use kagero_store::View;
 use kagero_volumes::backup::risks::StoreHealth::{Absent, Failing, Working};
 use kagero_volumes::backup::risks::{self, StoreHealth};

@@ -1,6 +1,6 @@
 //! Tests which objects a node gets for a topic, at the start and after each change.
 
-use kagero_cluster::testing::store::write;
+use kagero_replica::testing::store::write;
 use kagero_resource::cache::storage::{FORMER_NODE, LOCAL_PATH, PROVISIONED_BY};
 use kagero_store::Store;
 use serde_json::{Value, json};

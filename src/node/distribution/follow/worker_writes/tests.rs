@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use k8s_openapi::api::storage::v1::StorageClass;
-use kagero_cluster::testing::store::write;
 use kagero_control::volumes::local_path;
 use kagero_control::volumes::refill::GIVEN_UP_ON;
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::entropy::Entropy;
 use kagero_protocol::registration::register;
 use kagero_protocol::testing::contact;
 use kagero_raft::PeerId;
 use kagero_records::claim_backups::REFILL_FROM;
+use kagero_replica::testing::store::write;
 use kagero_resource::cache::storage::{FORMER_NODE, RESTORE_FROM, SAVED, STORAGE_PROVISIONER};
 use kagero_store::Store;
 use kagero_trust::INGRESS_LABEL;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kagero_backoff::Backoff;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::volumes::run_blocking;
 use kagero_images::Digest;
+use kagero_interfaces::volumes::run_blocking;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_store::Store;
 use tokio::time::{Instant, timeout};
 

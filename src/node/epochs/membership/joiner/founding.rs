@@ -15,9 +15,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kagero_cluster::raft::start_epoch::StartEpoch;
 use kagero_protocol::wire::Identity;
 use kagero_raft::{ClusterId, Configuration, PeerId};
+use kagero_replica::raft::start_epoch::StartEpoch;
 
 use super::super::STEADY_PAUSE_MS;
 use super::super::formation::{BootstrapReplies, all_have_answered, first_configuration, majority};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use kagero_cluster::rpc::{RpcError, RpcRequest};
 use kagero_protocol::errors::{is_superseded, stopping};
 use kagero_protocol::wire::{Answer, Call, Contact};
 use kagero_raft::ClusterId;
+use kagero_replica::rpc::{RpcError, RpcRequest};
 use tokio::time::Instant;
 
 use super::Joiner;

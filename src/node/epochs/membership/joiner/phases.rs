@@ -16,11 +16,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero_cluster::raft::start_epoch::StartEpoch;
-use kagero_cluster::rpc::RpcError;
 use kagero_protocol::standing::{Backing, Memory};
 use kagero_protocol::wire::Identity;
 use kagero_raft::{ClusterId, Configuration, PeerId};
+use kagero_replica::raft::start_epoch::StartEpoch;
+use kagero_replica::rpc::RpcError;
 
 use super::super::formation::{BOOTSTRAP_DELAY_MS, BootstrapDelay, BootstrapReplies};
 use super::founding::{Failure, Loaded, NewEpoch, Retries};

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use actix::prelude::*;
-use kagero_cluster::raft::start_epoch::StartEpoch;
-use kagero_env::clock::Clock;
-use kagero_env::cloud::Cloud;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::cloud::Cloud;
+use kagero_replica::raft::start_epoch::StartEpoch;
 
 use super::Joiner;
 use super::founding::Failure;
@@ -83,7 +83,7 @@ impl Joiner {
         let (Some(archive), Some(disk)) = (archive, self.disk.clone()) else {
             return;
         };
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             match archive.newest_snapshot_name().await {
                 Ok(Some(name)) => disk.note_archived(name),
                 Ok(None) => {}

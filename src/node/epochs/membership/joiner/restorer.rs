@@ -13,15 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use actix::prelude::*;
-use kagero_cluster::epoch::migration;
-use kagero_cluster::raft::start_epoch::StartEpoch;
-use kagero_cluster::rpc::RpcClient;
-use kagero_env::clock::Clock;
-use kagero_env::cloud::Cloud;
-use kagero_env::entropy::Entropy;
+use kagero_interfaces::clock::Clock;
+use kagero_interfaces::cloud::Cloud;
+use kagero_interfaces::entropy::Entropy;
 use kagero_protocol::standing::Backing;
 use kagero_protocol::wire::Identity;
 use kagero_raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId};
+use kagero_replica::epoch::migration;
+use kagero_replica::raft::start_epoch::StartEpoch;
+use kagero_replica::rpc::RpcClient;
 use kagero_resource::request::time;
 use kagero_store::Store;
 use rand::RngCore;
@@ -482,9 +482,9 @@ impl Restorer {
 
 #[cfg(test)]
 mod tests {
-    use kagero_env::clock::SystemClock;
-    use kagero_env::testing::network::TestNet;
-    use kagero_env::testing::objects::MemoryObjectStore;
+    use kagero_interfaces::clock::SystemClock;
+    use kagero_interfaces::testing::network::TestNet;
+    use kagero_interfaces::testing::objects::MemoryObjectStore;
     use kagero_protocol::testing::contact;
     use kagero_raft::PeerId;
 

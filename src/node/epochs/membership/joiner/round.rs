@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use actix::Addr;
 use futures::future::join_all;
-use kagero_cluster::rpc::RpcClient;
 use kagero_protocol::standing::Remembered;
 use kagero_protocol::wire::Identity;
+use kagero_replica::rpc::RpcClient;
 
 use super::super::formation::try_ask_identity;
 use super::Joiner;

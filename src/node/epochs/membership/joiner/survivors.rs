@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::{StreamExt, stream};
-use kagero_cluster::rpc::{RpcClient, RpcRequest};
 use kagero_protocol::wire::{Answer, Call};
 use kagero_raft::{PeerId, Position};
+use kagero_replica::rpc::{RpcClient, RpcRequest};
 use tokio::time::Instant;
 
 use crate::archive::ListedNode;

@@ -7,12 +7,12 @@ mod successors;
 
 use std::collections::BTreeMap;
 
-use kagero_cluster::testing::peer::silent_peer;
-use kagero_cluster::testing::seed::serve_identity;
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::recovery::{MakePromise, Promise};
 use kagero_protocol::testing::contact;
 use kagero_protocol::wire::Identity;
+use kagero_replica::testing::peer::silent_peer;
+use kagero_replica::testing::seed::serve_identity;
 
 use super::apis::FindApiAddresses;
 use super::next_action::{Action, INIT_RIVAL_WAIT, INIT_TIMEOUT};

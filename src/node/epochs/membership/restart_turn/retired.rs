@@ -1,7 +1,7 @@
 //! Keeps code for release 617c2f7c working, whose arguments give no way to the gate.
 
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use tokio::sync::watch;
 
 /// Waits until the node `name` may restart, as far as its own replica can tell. `saves_state` says whether a stop saves

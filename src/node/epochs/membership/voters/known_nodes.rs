@@ -111,7 +111,7 @@ mod tests {
             token: None,
             process: None,
             api_at_gateway: false,
-            pod_network: kagero_env::data_plane::mode::PodNetworkInfo::default(),
+            pod_network: kagero_interfaces::data_plane::mode::PodNetworkInfo::default(),
         };
         let Verb::Create(object) = register(None, PeerId(id), &contact).verb else {
             panic!("expected a create request");

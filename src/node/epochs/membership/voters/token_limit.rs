@@ -58,10 +58,10 @@ impl TokenLimit {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
     use kagero_protocol::registration::register;
     use kagero_protocol::testing::contact;
     use kagero_raft::PeerId;
+    use kagero_replica::testing::store::write;
     use kagero_resource::Verb;
     use kagero_store::Store;
 

@@ -8,7 +8,7 @@ use actix_web::{HttpMessage, HttpResponse};
 use bytes::Bytes;
 use futures::future::poll_immediate;
 use futures::{Stream, StreamExt};
-use kagero_env::network::BoxStream;
+use kagero_interfaces::network::BoxStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Piece, error_line};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use actix::Recipient;
 use bytes::{Buf, Bytes};
-use kagero_env::exec::{Exec, ExecError, ExecOutput};
-use kagero_env::network::BoxStream;
+use kagero_interfaces::exec::{Exec, ExecError, ExecOutput};
+use kagero_interfaces::network::BoxStream;
 use kagero_protocol::streams::OpenStream;
 use serde_json::Value;
 use tokio::io::{ReadHalf, WriteHalf};

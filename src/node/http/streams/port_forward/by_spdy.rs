@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use kagero_env::memory::Reservation;
-use kagero_env::network::BoxStream;
+use kagero_interfaces::memory::Reservation;
+use kagero_interfaces::network::BoxStream;
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

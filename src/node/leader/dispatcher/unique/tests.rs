@@ -4,16 +4,16 @@
 use std::rc::Rc;
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use kagero_cluster::epoch::initial_state::InitialState;
-use kagero_cluster::metrics::ClusterMetrics;
-use kagero_cluster::testing::host::env;
-use kagero_cluster::testing::peer::silent_peer;
 use kagero_control::PodCleanup;
-use kagero_env::clock::SystemClock;
-use kagero_env::entropy::Entropy;
-use kagero_env::testing::network::TestNet;
 use kagero_epochs::membership::last_contact::NodeContact;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_protocol::lease::DELETION_DELAY;
+use kagero_replica::epoch::initial_state::InitialState;
+use kagero_replica::metrics::ClusterMetrics;
+use kagero_replica::testing::host::env;
+use kagero_replica::testing::peer::silent_peer;
 use kagero_resource::cache::{Cached, Change, Partial};
 use kagero_resource::{Deletion, Options, ResourceName};
 use prometheus::Registry;

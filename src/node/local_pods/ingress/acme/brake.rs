@@ -114,7 +114,7 @@ impl Brake {
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
-    use kagero_cluster::testing::store;
+    use kagero_replica::testing::store;
     use kagero_store::Store;
 
     use super::super::ACCOUNT_SECRET;

@@ -119,7 +119,7 @@ pub(super) fn first_server(view: &View) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store;
+    use kagero_replica::testing::store;
     use kagero_store::Store;
     use serde_json::{Value, json};
 

@@ -8,9 +8,9 @@ use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, ChallengeType, Identifier, NewAccount,
     NewOrder, Order, OrderStatus, RetryPolicy,
 };
-use kagero_env::acme_http::AcmeHttp;
-use kagero_env::worker_threads::{Panicked, catch_panic_async};
 use kagero_images::run_on_pull_thread;
+use kagero_interfaces::acme_http::AcmeHttp;
+use kagero_interfaces::worker_threads::{Panicked, catch_panic_async};
 use kagero_protocol::messages::Submit;
 use kagero_resource::{ObjectKey, ResourceName, Status};
 use kagero_store::View;

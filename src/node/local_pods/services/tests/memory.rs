@@ -5,15 +5,15 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 use async_trait::async_trait;
-use kagero_cluster::replica::Replica;
-use kagero_cluster::testing::host::{env, eventually};
-use kagero_cluster::testing::secured::WriteRecorder;
-use kagero_cluster::testing::store::{published, write};
-use kagero_env::data_plane::{
+use kagero_interfaces::data_plane::{
     DataPlane, MachineRoutes, NameChanges, NoDataPlane, PodPolicies, Problems, ServiceChanges,
 };
-use kagero_env::testing::network::TestNet;
+use kagero_interfaces::testing::network::TestNet;
 use kagero_raft::{PeerId, Role};
+use kagero_replica::replica::Replica;
+use kagero_replica::testing::host::{env, eventually};
+use kagero_replica::testing::secured::WriteRecorder;
+use kagero_replica::testing::store::{published, write};
 use kagero_store::Store;
 use tokio::sync::{mpsc, watch};
 

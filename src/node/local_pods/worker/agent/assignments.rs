@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Pod, Secret};
 use kagero_agent::{Data, DefinitionRoom, Desired, Input, LeaderTerm, Refusal, Uid};
-use kagero_env::worker_threads::catch_panic;
+use kagero_interfaces::worker_threads::catch_panic;
 use kagero_protocol::node_messages::{AssignPods, AssignRefused, WireMap, WirePod};
 use kagero_resource::cache::reads::ReadTarget;
 use serde_json::from_slice;

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use actix::prelude::*;
 use kagero_agent::devices::{Attachments, Wish};
 use kagero_agent::{Failure, Input, MountSource, Operation, VolumeContent};
-use kagero_cluster::tasks::spawn_task;
-use kagero_env::devices::Devices;
+use kagero_interfaces::devices::Devices;
+use kagero_replica::tasks::spawn_task;
 
 use super::super::operations::failed_outcome;
 use super::{NodeAgent, QueuedOperation};

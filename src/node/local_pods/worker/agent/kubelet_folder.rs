@@ -10,9 +10,9 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::future::{LocalBoxFuture, ready};
 use kagero_agent::{ContainerSpec, EventContent, Operation, Uid, VolumeLinks};
-use kagero_cluster::tasks::spawn_task;
-use kagero_env::runtime::ContainerRuntime;
+use kagero_interfaces::runtime::ContainerRuntime;
 use kagero_protocol::node_messages::WritePodEvents;
+use kagero_replica::tasks::spawn_task;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 use kagero_agent::{Input, LeaderTerm, LeaseGrant, Leases, Uid};
-use kagero_env::checkpoint::{Checkpoint, NoCheckpoint};
+use kagero_interfaces::checkpoint::{Checkpoint, NoCheckpoint};
 use kagero_protocol::node_messages::LeasePods;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -159,7 +159,7 @@ impl Handler<LeasePods> for NodeAgent {
 mod tests {
     use std::time::Duration;
 
-    use kagero_env::checkpoint::MemoryCheckpoint;
+    use kagero_interfaces::checkpoint::MemoryCheckpoint;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 use kagero_agent::{Input, MEASURE_INTERVAL, Measurement, Resource};
-use kagero_env::timers;
+use kagero_interfaces::timers;
 
 use super::{NodeAgent, USAGE_TIMEOUT};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_agent::{Failure, Input, Operation, Outcome};
-use kagero_env::data_plane::DataPlane;
+use kagero_interfaces::data_plane::DataPlane;
 use tokio::time::timeout;
 
 use super::{NodeAgent, QueuedOperation};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_agent::{Check, EventContent, Input, PlannedProbe, Verdict};
-use kagero_env::weak_map::WeakMap;
+use kagero_interfaces::weak_map::WeakMap;
 use kagero_protocol::node_messages::PodEvent;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -72,7 +72,7 @@ impl NodeAgent {
         let delay = probe.at.saturating_sub(self.clock.since_boot());
         let (runtime, prober) = (Rc::clone(&self.runtime), self.prober_for(&probe.uid));
         let (limits, me) = (Rc::clone(&self.probe_limits), ctx.address());
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             tokio::time::sleep(delay).await;
             let is_command = matches!(probe.check, Check::Exec(_));
             let running_check = check(&*runtime, &*prober, &probe.id, &probe.check, probe.timeout);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_backoff::Backoff;
-use kagero_env::cloud::Cloud;
-use kagero_env::timers;
+use kagero_interfaces::cloud::Cloud;
+use kagero_interfaces::timers;
 
 use super::NodeAgent;
 

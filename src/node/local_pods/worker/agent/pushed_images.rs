@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use actix::prelude::*;
-use kagero_env::lanes::OnLane;
-use kagero_env::network::{Listener, Network};
+use kagero_interfaces::lanes::OnLane;
+use kagero_interfaces::network::{Listener, Network};
 use tokio::sync::OnceCell;
 
 use super::NodeAgent;

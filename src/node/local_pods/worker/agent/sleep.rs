@@ -11,11 +11,11 @@ use actix::prelude::*;
 use futures::FutureExt;
 use futures::future::RemoteHandle;
 use kagero_agent::{GateOrder, GateReport, Input, PodUsage, Resource, Uid};
-use kagero_cluster::tasks::spawn_task;
-use kagero_env::checkpoint::Checkpoint;
-use kagero_env::exec::Exec;
-use kagero_env::probe::{NetworkProber, Prober};
-use kagero_env::runtime::GateError;
+use kagero_interfaces::checkpoint::Checkpoint;
+use kagero_interfaces::exec::Exec;
+use kagero_interfaces::probe::{NetworkProber, Prober};
+use kagero_interfaces::runtime::GateError;
+use kagero_replica::tasks::spawn_task;
 use kagero_resource::cache::sleep;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::warn;
@@ -68,7 +68,7 @@ impl StreamGuard {
     pub(super) fn during(self, mut exec: Exec) -> Exec {
         let (sender, receiver) = mpsc::channel(1);
         let mut output = std::mem::replace(&mut exec.output, receiver);
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let _guard = self;
             let forward = async {
                 while let Some(piece) = output.recv().await
@@ -196,7 +196,7 @@ impl NodeAgent {
             }
         };
         let (task, handle) = keep.remote_handle();
-        kagero_env::task::spawn(task);
+        kagero_interfaces::task::spawn(task);
         KeptGate {
             sandbox_id: sandbox_id.to_owned(),
             orders,

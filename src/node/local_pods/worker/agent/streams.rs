@@ -4,12 +4,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_cluster::cancellation::Cancellable;
-use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use kagero_env::runtime::{LOG_PIECES_MAX, LogPieces, LogQuery};
+use kagero_interfaces::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_interfaces::runtime::{LOG_PIECES_MAX, LogPieces, LogQuery};
 use kagero_protocol::messages::{LogOptions, LogStream};
 use kagero_protocol::node_messages::ReadLog;
 use kagero_protocol::streams::{ConnectStream, OpenStream, StreamTarget};
+use kagero_replica::cancellation::Cancellable;
 use kagero_resource::Status;
 
 use super::NodeAgent;
@@ -181,7 +181,7 @@ fn bad_request(message: String) -> Status {
 fn forward_log(mut pieces: LogPieces, options: &LogOptions) -> LogStream {
     let (sender, receiver) = tokio::sync::mpsc::channel(LOG_PIECES_MAX);
     let mut bytes_left = options.limit_bytes.unwrap_or(u64::MAX);
-    kagero_env::task::spawn(async move {
+    kagero_interfaces::task::spawn(async move {
         // End the stream when the client disconnects, even while nothing is logged.
         while bytes_left > 0 {
             let piece = tokio::select! {

@@ -5,8 +5,8 @@
 use std::cell::Cell;
 
 use kagero_agent::{ContainerRecord, ContainerState, Exit, PodRef, SandboxRecord};
-use kagero_env::clock::SystemClock;
-use kagero_env::testing::runtime::IdleRuntime;
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::testing::runtime::IdleRuntime;
 use kagero_protocol::lease::LEASE;
 use kagero_protocol::node_messages::{AssignPods, DescribeNode, LeasePods, WirePod};
 use serde_json::{Value, json};

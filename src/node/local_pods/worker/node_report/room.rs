@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kagero_agent::{Agent, Resource, Supply};
-use kagero_env::runtime::ContainerRuntime;
-use kagero_env::volumes::Reach;
+use kagero_interfaces::runtime::ContainerRuntime;
+use kagero_interfaces::volumes::Reach;
 use kagero_records::vitals::{DiskContent, DiskPart, DiskUse, is_filling};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -83,7 +83,7 @@ impl Surveyor {
             self.0.borrow_mut().is_running = true;
             let (state, runtime) = (Rc::clone(&self.0), Rc::clone(runtime));
             let (running, ended) = oneshot::channel::<()>();
-            kagero_env::task::spawn(async move {
+            kagero_interfaces::task::spawn(async move {
                 let found = survey(&*runtime, reach(disk), pods).await;
                 let last = Some(Survey {
                     ended_at: Instant::now(),

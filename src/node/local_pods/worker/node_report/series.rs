@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use kagero_agent::{Resource, Usage};
-use kagero_env::runtime::stats::{ContainerStats, Figure, Figures, FileSystemStats};
+use kagero_interfaces::runtime::stats::{ContainerStats, Figure, Figures, FileSystemStats};
 
 use super::Sample;
 

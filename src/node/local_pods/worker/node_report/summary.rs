@@ -1,7 +1,7 @@
 //! Writes a [`Sample`] as the kubelet's `/stats/summary` (`stats/v1alpha1`). A figure that is not known is left out.
 
 use kagero_agent::{Resource, Supply};
-use kagero_env::runtime::stats::{ContainerStats, Figure, FiguresByDevice};
+use kagero_interfaces::runtime::stats::{ContainerStats, Figure, FiguresByDevice};
 use serde_json::{Value, json};
 
 use super::Sample;

@@ -1,7 +1,7 @@
 //! Tests of the reports' texts.
 
 use kagero_agent::PodRef;
-use kagero_env::runtime::stats::{Counters, Figure, FileSystemStats};
+use kagero_interfaces::runtime::stats::{Counters, Figure, FileSystemStats};
 use serde_json::{Value, json};
 
 use super::volumes::PodClaim;

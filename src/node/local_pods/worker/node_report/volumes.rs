@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use futures::future::{LocalBoxFuture, join_all};
 use kagero_agent::{Assignment, Data};
-use kagero_env::runtime::stats::FileSystemStats;
-use kagero_env::volumes::{VolumeStore, run_blocking};
+use kagero_interfaces::runtime::stats::FileSystemStats;
+use kagero_interfaces::volumes::{VolumeStore, run_blocking};
 use kagero_resource::cache::storage::claim_reference;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -125,7 +125,7 @@ impl VolumeMeter {
         }
         let (sender, stats) = oneshot::channel();
         let (hanging, measured_key) = (Rc::clone(&self.hanging), key.clone());
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             let stats = claim.measure().await;
             hanging.borrow_mut().remove(&measured_key);
             // An error means that the measurement came too late.

@@ -8,15 +8,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kagero_agent::NodeInfo;
-use kagero_cluster::rpc::RpcClient;
-use kagero_cluster::testing::peer::silent_peer;
-use kagero_env::checkpoint::{Checkpoint, MemoryCheckpoint, NoCheckpoint};
-use kagero_env::clock::SystemClock;
-use kagero_env::entropy::Entropy;
-use kagero_env::testing::network::TestNet;
-use kagero_env::testing::runtime::IdleRuntime;
 use kagero_epochs::membership::joiner::JoinerConfig;
+use kagero_interfaces::checkpoint::{Checkpoint, MemoryCheckpoint, NoCheckpoint};
+use kagero_interfaces::clock::SystemClock;
+use kagero_interfaces::entropy::Entropy;
+use kagero_interfaces::testing::network::TestNet;
+use kagero_interfaces::testing::runtime::IdleRuntime;
 use kagero_protocol::testing::contact;
+use kagero_replica::rpc::RpcClient;
+use kagero_replica::testing::peer::silent_peer;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::reads::ReadTarget;
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use kagero_env::lanes::LaneEnv;
-use kagero_env::state_files::JournalFolder;
+use kagero_interfaces::lanes::LaneEnv;
+use kagero_interfaces::state_files::JournalFolder;
 use kagero_raft::{ClusterId, Entry, Envelope, Index, Input, Message as RaftMessage, Ready, Term};
 
 use super::super::member::Member;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use kagero_env::memory::MemoryUsage;
-use kagero_env::worker_threads::LONG_BYTES_MIN;
+use kagero_interfaces::memory::MemoryUsage;
+use kagero_interfaces::worker_threads::LONG_BYTES_MIN;
 use kagero_store::{Event as StoreChange, Operation};
 
 use super::EVENTS_PREFIX;

@@ -7,7 +7,7 @@
 //! Checking the leader is enough. Other nodes decode only the objects of their own pods. The next leader will decode
 //! the same objects as this leader, and so will need the same amount of memory.
 
-use kagero_env::memory::{Memory, MemoryUsage, STATE_PERCENT};
+use kagero_interfaces::memory::{Memory, MemoryUsage, STATE_PERCENT};
 
 /// Above [`STATE_PERCENT`] of its memory limit, the process rejects writes that make the state larger.
 /// Above this percentage, the process rejects most updates by clients too. Without this second limit, a
@@ -55,7 +55,7 @@ impl MemoryMonitor {
 mod tests {
     use std::rc::Rc;
 
-    use kagero_env::machine::FakeMachine;
+    use kagero_interfaces::machine::FakeMachine;
 
     use super::*;
 

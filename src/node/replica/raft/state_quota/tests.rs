@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use kagero_env::machine::FakeMachine;
+use kagero_interfaces::machine::FakeMachine;
 use kagero_store::{Command, ProposalId, Store};
 use serde_json::json;
 

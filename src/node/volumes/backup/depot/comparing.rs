@@ -4,7 +4,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kagero_control::volumes::refill::first_generation;
-use kagero_env::repositories::Failure;
+use kagero_interfaces::repositories::Failure;
 use kagero_records::claim_backups::{Backup, ClaimBackups, FolderMark, UNCHANGED_CONDITION};
 use kagero_records::losses::{LOST_WRITES, Loss};
 use kagero_resource::ObjectKey;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use kagero_env::objects::{Objects, ObjectsError};
-use kagero_env::repositories::{Failure, Files, Repository};
+use kagero_interfaces::objects::{Objects, ObjectsError};
+use kagero_interfaces::repositories::{Failure, Files, Repository};
 
 /// The time limit for one request. Enough for a file of some MB on a slow line.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -124,7 +124,7 @@ impl Files for Counted {
 
 #[cfg(test)]
 mod tests {
-    use kagero_env::testing::objects::MemoryObjectStore;
+    use kagero_interfaces::testing::objects::MemoryObjectStore;
 
     use super::*;
 

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use kagero_env::objects::{OPERATION_DECRYPT, Objects, ReadError};
-use kagero_env::repositories::{Content, Failure, Version};
-use kagero_env::sealed::is_damage;
+use kagero_interfaces::objects::{OPERATION_DECRYPT, Objects, ReadError};
+use kagero_interfaces::repositories::{Content, Failure, Version};
+use kagero_interfaces::sealed::is_damage;
 use kagero_records::claim_backups::Backup;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::Level;
-use kagero_env::repositories::{Engine, Failure, Packed, Repository};
+use kagero_interfaces::repositories::{Engine, Failure, Packed, Repository};
 use kagero_records::claim_backups::{Access, Backup, ClaimBackups, Problem, Verified};
 
 use super::manifest::{Manifest, Stored};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero_env::repositories::Failure;
 use kagero_epochs::archive::{ArchiveError, Tiers};
+use kagero_interfaces::repositories::Failure;
 use kagero_records::backups::SnapshotKind;
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
 use kagero_control::Level;
-use kagero_env::repositories::Failure;
+use kagero_interfaces::repositories::Failure;
 use kagero_records::backups::REQUEST;
 use kagero_records::claim_backups::{
     Backup, ClaimBackups, OWN_REQUEST_PREFIX, interval_of, time_text,
 };
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::{Deletion, ObjectKey, Verb};
 use serde_json::json;
 use tokio::sync::watch;

@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 use kagero_control::Level;
 use kagero_control::volumes::local_path::{parse_owner_object_name, saved_volumes_folder};
-use kagero_env::repositories::{Failure, Repository};
+use kagero_interfaces::repositories::{Failure, Repository};
 use kagero_records::claim_backups::{
     Backup, ClaimBackups, CurrentRepository, namespace_mark, short_hash,
 };

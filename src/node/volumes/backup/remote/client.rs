@@ -7,10 +7,10 @@ use std::rc::Rc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::repositories::{Failure, Files, Repository};
+use kagero_interfaces::repositories::{Failure, Files, Repository};
 use kagero_records::claim_backups::Backup;
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_resource::limits::{CAUSE_BYTES_MAX, without_middle};
 use tokio::sync::{Mutex, watch};
 

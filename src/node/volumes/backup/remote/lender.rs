@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use kagero_cluster::raft::cluster_view::ClusterView;
-use kagero_cluster::replica::StoreHandle;
-use kagero_env::repositories::{Failure, Files};
+use kagero_interfaces::repositories::{Failure, Files};
+use kagero_replica::raft::cluster_view::ClusterView;
+use kagero_replica::replica::StoreHandle;
 use kagero_trust::WorkerCertificate;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 

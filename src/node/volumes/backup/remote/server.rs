@@ -7,10 +7,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use kagero_env::frames::{self, Budget, Inbox, Outbox};
-use kagero_env::lanes::OnLane;
-use kagero_env::network::{BoxStream, PeerRole};
-use kagero_env::repositories::Failure;
+use kagero_interfaces::frames::{self, Budget, Inbox, Outbox};
+use kagero_interfaces::lanes::OnLane;
+use kagero_interfaces::network::{BoxStream, PeerRole};
+use kagero_interfaces::repositories::Failure;
 use kagero_protocol::roles::Role;
 use tokio::time::timeout;
 

@@ -1,8 +1,8 @@
 //! Tests which host paths a restore names as lost.
 
-use kagero_cluster::testing::store::write;
-use kagero_env::volumes::HostMark;
+use kagero_interfaces::volumes::HostMark;
 use kagero_protocol::testing::contact;
+use kagero_replica::testing::store::write;
 use kagero_resource::Verb;
 use kagero_resource::cache::nodes::{CONTACT, INCARNATION};
 use kagero_store::Store;

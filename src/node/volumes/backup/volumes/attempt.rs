@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use jiff::Timestamp;
 use kagero_control::Level;
-use kagero_env::repositories::Failure;
+use kagero_interfaces::repositories::Failure;
 use kagero_records::claim_backups::{Backup, is_users_request};
 use kagero_records::claim_requests::holds_next;
 use tokio::time::{Instant, sleep};

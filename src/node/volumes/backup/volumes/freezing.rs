@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kagero_agent::{ContainerRecord, ContainerState, PodRef};
-use kagero_env::repositories::{Capture, Failure};
+use kagero_interfaces::repositories::{Capture, Failure};
 use kagero_resource::cache::sleep::{self, SLEEP_AFTER};
 use kagero_resource::cache::storage::claims_of;
 use kagero_store::View;
@@ -219,7 +219,7 @@ fn is_running(container: &ContainerRecord) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kagero_cluster::testing::store::write;
+    use kagero_replica::testing::store::write;
     use kagero_store::Store;
     use serde_json::json;
 

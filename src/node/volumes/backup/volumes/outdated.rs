@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::Timestamp;
-use kagero_env::repositories::Failure;
+use kagero_interfaces::repositories::Failure;
 use kagero_records::claim_backups::Backup;
 use tokio::sync::watch;
 use tokio::time::timeout;

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use futures::future::{FutureExt, ready};
-use kagero_cluster::replica::Replica;
-use kagero_env::runtime::ContainerRuntime;
+use kagero_interfaces::runtime::ContainerRuntime;
+use kagero_replica::replica::Replica;
 use kagero_resource::Status;
 
 use super::Uploader;

@@ -6,13 +6,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_cluster::replica::{Objects, Replica};
 use kagero_control::volumes::found::volume_generation;
-use kagero_env::repositories::Packed;
+use kagero_interfaces::repositories::Packed;
 use kagero_records::backups::ANSWER;
 use kagero_records::claim_backups::interval_of;
 use kagero_records::claim_requests::{holds_next, is_received, receipt};
 use kagero_records::losses::CLOSING_BACKUP;
+use kagero_replica::replica::{Objects, Replica};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::claim_phase::Phase;
 use kagero_resource::cache::drain::is_drained;
@@ -134,7 +134,7 @@ impl Target {
             &self.holding.claim.key(),
             json!({"metadata": metadata}),
         );
-        kagero_env::task::spawn(async move {
+        kagero_interfaces::task::spawn(async move {
             if let Err(error) = reporter.write(request).await {
                 tracing::debug!(%error, "cannot acknowledge the request for a backup");
             }
@@ -201,7 +201,7 @@ impl Newest {
                 here.is_drained = is_drained(&node);
                 if needs_mark && let Some(request) = mark_request(&stored.value) {
                     let reporter = reporter.clone();
-                    kagero_env::task::spawn(async move {
+                    kagero_interfaces::task::spawn(async move {
                         if let Err(error) = reporter.write(request).await {
                             tracing::warn!(%error, "cannot mark this node, so moves upload whole volumes");
                         }

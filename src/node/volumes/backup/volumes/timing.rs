@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use kagero_env::repositories::Failure;
+use kagero_interfaces::repositories::Failure;
 use kagero_records::claim_backups::{Backup, ClaimBackups};
 use tokio::time::Instant;
 

@@ -1,0 +1,3 @@
+//! The released name of `kagero_interfaces`, under which users get the fakes of its feature `testing`.
+
+pub use kagero_interfaces::*;
