@@ -20,6 +20,7 @@
 //! When a released type must grow, the product moves to an internal successor. The old type stays as a working adapter,
 //! in a module `retired`.
 
+#[path = "commands/cli/mod.rs"]
 pub mod cli;
 mod offered;
 #[cfg(target_os = "linux")]

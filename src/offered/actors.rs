@@ -387,7 +387,9 @@ pub mod membership {
 
     /// `WorkerService` serves workers, the nodes that do not have the cluster's secret.
     pub mod workers {
-        pub use kagero_peer_port::membership::workers::{CallQueue, RevocationCache, WorkerService};
+        pub use kagero_peer_port::membership::workers::{
+            CallQueue, RevocationCache, WorkerService,
+        };
     }
 }
 
@@ -586,7 +588,9 @@ pub mod raft {
 
     /// `StateQuota` decides whether a write still fits into the cluster's state.
     pub mod state_quota {
-        pub use kagero_peer_port::raft::state_quota::{QUOTA_BYTES_MIN, WriteOrigin, default_quota};
+        pub use kagero_peer_port::raft::state_quota::{
+            QUOTA_BYTES_MIN, WriteOrigin, default_quota,
+        };
     }
 
     /// `RaftTransport` sends envelopes (Raft messages with their sender and receiver) to other peers.
@@ -708,6 +712,8 @@ pub mod worker {
 
     /// `TerminationWatcher` asks the cloud every second whether this machine will be terminated.
     pub mod termination_watcher {
-        pub use kagero_peer_port::worker::termination_watcher::{Collaborators, TerminationWatcher};
+        pub use kagero_peer_port::worker::termination_watcher::{
+            Collaborators, TerminationWatcher,
+        };
     }
 }

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use futures::{StreamExt, TryStreamExt, stream};
-use kagero_peer_port::worker::folders::catalog::ensure_current_on;
 use kagero_client::output::print;
 use kagero_interfaces::trees;
 use kagero_interfaces::volumes::VolumeStore;
+use kagero_peer_port::worker::folders::catalog::ensure_current_on;
 use serde_json::json;
 
 use super::real_env::RUN_DIR;

@@ -8,10 +8,10 @@ use kagero_client::access::Credentials;
 use kagero_client::addresses::parse_api;
 use kagero_client::secret_source::{SecretChoice, SecretSource};
 use kagero_client::{duration, kubeconfig};
-use kagero_transport::clock::{Clock, SystemClock};
-use kagero_transport::entropy::Entropy;
 use kagero_resource::request::names;
 use kagero_settings::values::label;
+use kagero_transport::clock::{Clock, SystemClock};
+use kagero_transport::entropy::Entropy;
 use kagero_trust::{ADMINS, ClusterSecret, INGRESS_LABEL, JoinTokenIssuer, TokenScope};
 
 pub(super) const SECRET_EXAMPLES: &str = "Example:

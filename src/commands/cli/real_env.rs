@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use kagero_agent::CLUSTER_DOMAIN;
+use kagero_assembly::StartError;
 use kagero_client::output::print_stderr;
 use kagero_interfaces::Env;
 use kagero_interfaces::checkpoint::FileCheckpoint;
@@ -31,7 +32,6 @@ use kagero_linux::late::LateRuntime;
 use kagero_linux::native::{self, NativeRuntime};
 use kagero_linux::node_network::{had_range, has_network_capabilities, is_local_address};
 use kagero_linux::process::{ProcessRuntime, WEB_IMAGE};
-use kagero_assembly::StartError;
 use kagero_pod_network::{
     Askers, DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKey, check_range,
 };

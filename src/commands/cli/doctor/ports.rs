@@ -3,11 +3,11 @@
 use std::io::ErrorKind;
 
 use futures::future::join_all;
+use kagero_assembly::StartError;
 use kagero_client::knock::{self, Answer};
 use kagero_interfaces::data_plane::{OVERLAY_PORT, WIREGUARD_PORT};
 use kagero_interfaces::volumes::run_blocking;
 use kagero_linux::node_network::{had_range, is_local_address};
-use kagero_assembly::StartError;
 use kagero_pod_network::{Binding, IpFamily, Protocol, Transport, is_port_taken};
 
 use super::peers::{Peer, Peers, port, transports};

@@ -13,8 +13,8 @@ use anyhow::Context;
 use clap::Subcommand;
 use kagero_client::output::{OutputFormat, table};
 use kagero_client::output::{print, print_stderr};
-use kagero_linux::native::DOCKER_CONFIG;
 use kagero_images::{Credentials, Image, ImageStore, Options, Progress, RemoveError};
+use kagero_linux::native::DOCKER_CONFIG;
 use serde_json::json;
 use tokio::sync::watch;
 

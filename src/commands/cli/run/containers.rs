@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use kagero_assembly::RegistryOptions;
 use kagero_interfaces::runtime::RuntimeOptions;
 pub(super) use kagero_interfaces::volumes::REGISTRY_FOLDER;
-use kagero_assembly::RegistryOptions;
 use kagero_settings::choices::UserNamespaces;
 
 use super::Run;

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use kagero_interfaces::cloud::shutdown::is_shutting_down;
 use kagero_assembly::Node;
+use kagero_interfaces::cloud::shutdown::is_shutting_down;
 use sd_notify::NotifyState;
 use tokio::time::timeout;
 use tracing::info;

@@ -6,7 +6,9 @@ use std::rc::Rc;
 
 use anyhow::Context;
 use kagero_apply::manifests::Manifest;
+use kagero_assembly::{self as node};
 use kagero_client::addresses::ip;
+use kagero_epochs::membership::joiner::precautions::Precautions;
 use kagero_interfaces::checkpoint::FileCheckpoint;
 use kagero_interfaces::devices;
 use kagero_interfaces::hook::HookFile;
@@ -14,12 +16,10 @@ use kagero_interfaces::lanes::Threads;
 use kagero_interfaces::objects::Objects;
 use kagero_interfaces::storage_drivers::DriverSockets;
 use kagero_interfaces::worker_threads;
-use kagero_epochs::membership::joiner::precautions::Precautions;
 use kagero_leader::manifests::follow::Repository;
 use kagero_leader::monitor::Receivers;
 use kagero_local_pods::dns_command::DnsCommand;
 use kagero_local_pods::ingress::Spool;
-use kagero_assembly::{self as node};
 use kagero_trust::{ClusterSecret, JoinToken};
 use sd_notify::NotifyState;
 use tokio::time::timeout;
@@ -217,7 +217,9 @@ impl Run {
         }
         identity.record_start().await;
         let mut node = node::start_parts(env, options, parts).await?;
-        kagero_interfaces::task::spawn(identity.record_cluster(node.entered_cluster(), keeps_copies));
+        kagero_interfaces::task::spawn(
+            identity.record_cluster(node.entered_cluster(), keeps_copies),
+        );
         if let Some(store) = input.object_store {
             stores::start_check(store, node.warnings.clone());
         }

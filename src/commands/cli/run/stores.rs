@@ -3,11 +3,11 @@
 use std::rc::Rc;
 
 use anyhow::{Context, bail};
+use kagero_epochs::archive::{Archive, trial};
 use kagero_interfaces::Env;
 use kagero_interfaces::objects::Objects;
 use kagero_interfaces::sealed::SealedObjects;
 use kagero_interfaces::task::spawn;
-use kagero_epochs::archive::{Archive, trial};
 use kagero_linux::bucket::{self, Bucket, BucketError};
 use kagero_local_pods::worker::node_warnings::NodeWarnings;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use kagero_client::text_file;
-use kagero_interfaces::Env;
 use kagero_epochs::membership::certificate::CertificateRenewer;
+use kagero_interfaces::Env;
 use kagero_settings::TABLE;
 use kagero_trust::{JoinRequest, JoinToken};
 

@@ -8,10 +8,10 @@ use std::process::Command;
 use std::rc::Rc;
 
 use anyhow::Context;
+use kagero_assembly::Node;
 use kagero_interfaces::clock::Clock;
 use kagero_interfaces::cloud::CloudError;
 use kagero_interfaces::cloud::detect::{CONNECT_TIMEOUT, LateCloud};
-use kagero_assembly::Node;
 use kagero_resource::request::time;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};

@@ -4,9 +4,9 @@ use std::fs;
 use std::rc::Rc;
 
 use anyhow::Context;
+use kagero_http::{Login, LoginRules};
 use kagero_interfaces::clock::SystemClock;
 use kagero_interfaces::issuer::Issuer;
-use kagero_http::{Login, LoginRules};
 
 use crate::cli::run::Run;
 
