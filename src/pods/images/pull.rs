@@ -75,8 +75,11 @@ impl ImageStore {
         progress: &watch::Sender<Progress>,
     ) -> Result<Image, ImageError> {
         let mirrors = self.options.mirrors.get(&reference.registry);
+        // A registry without TLS is listed as its own mirror. Its answer says more than the failed handshake after it.
+        let mut own_answer = None;
         for mirror in mirrors.into_iter().flatten() {
             let source = Source::mirror(mirror, &reference.registry)?;
+            let is_registry = source.login_key(&reference.registry) == reference.registry;
             match self
                 .pull_from(source, reference, credentials, neighbours, progress)
                 .await
@@ -84,6 +87,7 @@ impl ImageStore {
                 Err(error @ (ImageError::DiskFull(_) | ImageError::Store(_))) => return Err(error),
                 Err(error) => {
                     tracing::info!(mirror, name = %reference, %error, "cannot pull the image from a mirror; trying the next source");
+                    own_answer = own_answer.or(is_registry.then_some(error));
                 }
                 image => return image,
             }
@@ -96,6 +100,10 @@ impl ImageStore {
             progress,
         )
         .await
+        .map_err(|error| match error {
+            ImageError::Unavailable(_) => own_answer.unwrap_or(error),
+            _ => error,
+        })
     }
 
     /// Like [`Self::pull`], but asks only the registry at `address`, in which the image's whole name is its path.

@@ -399,6 +399,30 @@ async fn the_target_of_a_redirect_does_not_get_the_password() {
 }
 
 #[tokio::test]
+async fn a_registry_that_is_its_own_mirror_gives_the_error() {
+    let server = Server::start(|request| {
+        if request.path.contains("?ns=") {
+            Answer::new(429, b"{}").header("retry-after", "600")
+        } else {
+            Answer::new(502, b"{}")
+        }
+    });
+    let own = (
+        server.address.clone(),
+        vec![format!("http://{}", server.address)],
+    );
+    let store = TestStore::with_options(Options {
+        mirrors: BTreeMap::from([own]),
+        ..Options::default()
+    });
+    let error = store
+        .pull(&format!("{}/a", server.address))
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("429 Too Many"), "{error}");
+}
+
+#[tokio::test]
 async fn mirrors_are_asked_first_and_in_order() {
     let packed = PackedImage::new(&[Tar::default().file("a", "a")]);
     let empty_mirror = Server::start(|_| Answer::new(404, b"{}"));
