@@ -175,12 +175,13 @@ fn format_row(
 /// switch for their assertions.
 fn as_module(path: &str, text: &str) -> (String, String) {
     let text = match path
-        .strip_prefix("src/")
+        .strip_prefix("src/consensus/")
         .and_then(|rest| rest.split_once('/'))
     {
         Some((module, _)) => text.replace("crate::", &format!("crate::{module}::")),
         None => text.replace("kagero_", "kagero::"),
     };
+    let path = path.replace("src/consensus/", "src/");
     (path.replace("/lib.rs", "/mod.rs"), text)
 }
 

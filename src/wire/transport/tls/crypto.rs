@@ -15,6 +15,6 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
         cipher_suites,
-        ..kagero_outbound::tls_provider()
+        ..kagero_http_client::tls_provider()
     })
 }
