@@ -62,7 +62,9 @@ fn public_names(source: &Source) -> BTreeSet<&str> {
 fn wholesale_exports(sources: &[Source]) -> Vec<String> {
     let product = sources
         .iter()
-        .filter(|source| source.path.starts_with("src/"));
+        .filter(|source| source.path.starts_with("src/"))
+        // These keep the released names of other crates, and add nothing to the library `kagero`.
+        .filter(|source| !source.path.starts_with("src/offered/crates/"));
     let (lists, others): (Vec<_>, Vec<_>) =
         product.partition(|source| source.path.starts_with("src/offered/"));
     // Only functions are spelt like modules. If a name is used for both, its parent decides.

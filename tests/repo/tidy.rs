@@ -1,11 +1,12 @@
 //! Checks style rules in every Rust file, e.g. which rooms may import each other. (A room is a crate's folder in
-//! `src` or `src/node/peer_port`.) For each rule, a test shows that the rule detects a violation.
+//! a wing of `src`.) For each rule, a test shows that the rule detects a violation.
 //!
 //! The rules look only for words and braces. Rules that need types are lints (see `.clippy.toml`).
 
 mod borders;
 pub mod source;
 mod waits;
+mod wings;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,31 +18,50 @@ use source::{Source, after_closing_brace};
 /// Texts of the form `file:line: rule`.
 pub type Violations = Vec<String>;
 
-/// The rooms, in order. A room may import only the rooms that are on earlier lines of this list.
-const ROOMS: [&[&str]; 15] = [
+/// The crates, in order. A crate may import only those on earlier lines of this list, which is stricter than the wings.
+const ROOMS: [&[&str]; 17] = [
     &["raft", "backoff", "durable"],
-    &["store", "outbound"],
+    &["store", "http_client"],
     &["resource"],
     &["records", "csi"],
-    &["schedule", "control", "agent", "io", "apply", "problems"],
+    &[
+        "schedule",
+        "control",
+        "agent",
+        "transport",
+        "apply",
+        "problems",
+    ],
     &["protocol", "cloud", "settings"],
-    &["env", "client"],
-    &["cluster", "host", "restic", "batch", "tenant", "ui", "up"],
+    &["interfaces", "client"],
+    &["replica", "linux", "restic", "batch", "tenant", "ui", "up"],
     &["compose"],
-    &["keeping"],
-    &["api", "machine"],
+    &["epochs"],
+    &["volumes"],
+    &["distribution"],
+    &["api", "local_pods"],
     &["leader", "http"],
-    &["actors"],
-    &["node"],
+    &["peer_port"],
+    &["assembly"],
     &["cli"],
 ];
 /// Imports between rooms, as `(importer, imported)`, that are forbidden although the order of `ROOMS` would allow them.
 const FORBIDDEN_IMPORTS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
 /// Rooms that no part of a node may import: only `cli` and the rooms of commands.
 const OUTSIDE_A_NODE: [&str; 8] = [
-    "host", "restic", "client", "batch", "compose", "tenant", "ui", "up",
+    "linux", "restic", "client", "batch", "compose", "tenant", "ui", "up",
 ];
-/// Modules of the actors' crates, in order: each may import only from those before it. The other modules may import
+/// The rooms that hold a node's actors.
+const ACTOR_ROOMS: [&str; 7] = [
+    "replica",
+    "epochs",
+    "volumes",
+    "distribution",
+    "api",
+    "local_pods",
+    "leader",
+];
+/// Modules of those rooms, in order: each may import only from those before it. The other modules may import
 /// all of them.
 const ACTOR_MODULES: [&str; 9] = [
     "rpc",
@@ -112,16 +132,16 @@ const TOP_LEVEL_NAMES: [&str; 9] = [
     "grafana",
 ];
 
-/// The room that contains a file; `None` outside of `src`.
+/// The room that contains a file, and the file's path in it; `None` outside of the wings.
+fn room_and_rest(path: &str) -> Option<(&str, &str)> {
+    let (wing, inside) = path.strip_prefix("src/")?.split_once('/')?;
+    inside
+        .split_once('/')
+        .filter(|_| wings::WINGS.contains(&wing))
+}
+
 fn room(path: &str) -> Option<&str> {
-    let inside = path.strip_prefix("src/")?;
-    let lane = inside
-        .strip_prefix("actors/")
-        .and_then(|rest| rest.split('/').next());
-    let room = lane
-        .filter(|lane| rank(lane).is_some())
-        .or(inside.split('/').next())?;
-    Some(room.strip_suffix(".rs").unwrap_or(room))
+    room_and_rest(path).map(|(room, _)| room)
 }
 
 /// The index of the room's line in `ROOMS`.
@@ -190,8 +210,8 @@ fn rooms_import_in_order(source: &Source) -> Violations {
 }
 
 fn actors_import_in_order(source: &Source) -> Violations {
-    let below = source.path.strip_prefix("src/node/peer_port/");
-    let Some((_, inside)) = below.and_then(|below| below.split_once('/')) else {
+    let has_actors = |(room, _): &(&str, &str)| ACTOR_ROOMS.contains(room);
+    let Some((_, inside)) = room_and_rest(&source.path).filter(has_actors) else {
         return Violations::new();
     };
     let module = inside.trim_end_matches(".rs").trim_end_matches("/mod");

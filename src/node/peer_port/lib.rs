@@ -4,8 +4,8 @@
 //! The actors know nothing of HTTP. An actor gets the other actors that it needs as constructor arguments (`Recipient`
 //! or `Addr`), and never looks them up in Actix's registry.
 //!
-//! The actors are in the crates of the folders `cluster`, `epochs`, `volumes`, `keeping`, `api`, `leader` and
-//! `machine`. This crate has the [`server`] of the peer port, which routes to them, and gathers them under the paths that releases have offered.
+//! The actors are in the crates `replica`, `epochs`, `volumes`, `distribution`, `api`, `leader` and `local_pods`.
+//! This crate has the [`server`] of the peer port, which routes to them, and gathers them under the paths that releases have offered.
 
 mod mailbox_window;
 mod retired;

@@ -6,24 +6,24 @@ use std::process::Command;
 
 use super::sources;
 
-pub(super) const COMMANDS: [&str; 6] = ["client", "up", "ui", "batch", "compose", "tenant"];
+const COMMANDS: [&str; 6] = ["client", "up", "ui", "batch", "compose", "tenant"];
 /// The crates that commands share with nodes. All build on macOS (suite `client-targets`).
 const SHARED: [&str; 15] = [
-    "apply",
-    "backoff",
-    "cloud",
-    "durable",
-    "images/format",
-    "images/reference",
-    "io",
-    "outbound",
-    "protocol",
-    "raft",
-    "records",
-    "resource",
-    "settings",
-    "store",
-    "trust",
+    "base/backoff",
+    "base/durable",
+    "base/http_client",
+    "base/image_name",
+    "base/trust",
+    "consensus/raft",
+    "consensus/store",
+    "kubernetes/apply",
+    "kubernetes/records",
+    "kubernetes/resource",
+    "node/settings",
+    "pods/images/format",
+    "wire/cloud",
+    "wire/protocol",
+    "wire/transport",
 ];
 /// With comments, without unit tests.
 const REBUILT_LINES_MAX: usize = 50_000;
@@ -47,8 +47,9 @@ fn folders_in_tree(arguments: &[String]) -> BTreeSet<String> {
 #[test]
 fn the_commands_depend_on_nothing_of_a_node() {
     let used = folders_in_tree(&COMMANDS.map(|name| format!("--package=kagero-{name}")));
-    let allowed = COMMANDS.iter().chain(&SHARED);
-    assert_eq!(used, allowed.map(|name| format!("src/{name}")).collect());
+    let own = COMMANDS.map(|name| format!("src/commands/{name}"));
+    let shared = SHARED.map(|folder| format!("src/{folder}"));
+    assert_eq!(used, own.into_iter().chain(shared).collect());
 }
 
 #[test]

@@ -1,11 +1,10 @@
 //! Commands wait only through `src/commands/client/wait.rs`, so that all have the same limit, messages and failures.
 
-use super::borders::COMMANDS;
 use super::source::Source;
 use super::{Violations, sources, violation};
 
 const PAUSES: [&str; 2] = ["sleep", "sleep_until"];
-/// The files and folders below `src` that may pause, each with the reason why that is no waiting for a condition.
+/// The files and folders below `src/commands` that may pause, each with the reason why that is no waiting for a condition.
 const EXEMPT: [(&str, &[&str]); 5] = [
     ("it is the wait", &["client/wait.rs"]),
     (
@@ -45,7 +44,7 @@ const EXEMPT: [(&str, &[&str]); 5] = [
 
 fn exempt_paths() -> impl Iterator<Item = String> {
     let paths = EXEMPT.iter().flat_map(|(_, paths)| *paths);
-    paths.map(|path| format!("src/{path}"))
+    paths.map(|path| format!("src/commands/{path}"))
 }
 
 fn pauses(source: &Source) -> impl Iterator<Item = usize> {
@@ -58,8 +57,7 @@ fn pauses(source: &Source) -> impl Iterator<Item = usize> {
 }
 
 pub(super) fn commands_share_one_wait(source: &Source) -> Violations {
-    let mut rooms = COMMANDS.iter().chain(&["cli"]);
-    let is_command = rooms.any(|room| source.path.starts_with(&format!("src/{room}/")));
+    let is_command = source.path.starts_with("src/commands/");
     if !is_command || exempt_paths().any(|path| source.path.starts_with(&path)) {
         return Violations::new();
     }
