@@ -442,7 +442,7 @@ pub mod protocol {
         pub use kagero_peer_port::protocol::former_names::{for_client, with_both_names};
     }
 
-    /// Requests between nodes about images that were pushed to the cluster (`actors/registry`).
+    /// Requests between nodes about images that were pushed to the cluster (`node/distribution/registry`).
     pub mod images {
         pub use kagero_peer_port::protocol::images::{
             BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedImage,
