@@ -36,6 +36,8 @@ fi
 
 # shellcheck source=tests/tools/machines.sh
 source "$here/../../tools/machines.sh"
+# shellcheck source=tests/tools/manual.sh
+source "$tools/manual.sh"
 story="programs-$story"
 # The programs need the processors.
 poll_seconds=2
@@ -76,19 +78,6 @@ helm() { HOME="$files" command helm "$@"; }
 
 # named FILE NAME: the image that a manifest asks for, with the last part of its name given.
 named() { grep --only-matching --max-count 1 --extended-regexp "[a-z0-9./-]+/$2:[A-Za-z0-9.-]+" "$1" || fail "$1 names no image $2" >&2; }
-
-# printed GUIDE TEXT: the one block of code in that guide which has this text.
-printed() {
-  awk -v text="$2" '/^```/ { if (inside && index(block, text)) { printf "%s", block; found++ } inside = !inside; block = ""; next }
-    { block = block $0 "\n" } END { exit found != 1 }' "$here/../../../deploy/docs/guides/$1" || fail "not one block of $1 has [$2]" >&2
-}
-
-# follow GUIDE TEXT [SED_SCRIPT]: runs that block in $files. The script may put local files in the place of downloads.
-follow() {
-  printed "$1" "$2" | sed "${3:-}" >"$files/block" || exit
-  HOME="$files" timeout "$((3 * WAIT_SECONDS))" env -C "$files" bash -euo pipefail block || fail "the guide's block with [$2]"
-  step "ok: the guide's block with [$2]"
-}
 
 # install_chart NAME FOLDER [ARGUMENT…]: into the namespace `default`.
 install_chart() {
