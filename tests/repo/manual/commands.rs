@@ -2,6 +2,7 @@
 //!
 //! A command counts as run if one statement of a test has its subcommands, in their order, and all its flags. Values are
 //! not compared, so this finds commands that nobody has run, and does not prove that an example works.
+//! All commands of a block count as run if a test follows it, with `follow` of `tests/tools/manual.sh`.
 //! A comment with the word "untried" marks the command on its line; alone on a line, it marks the rest of the block.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +11,18 @@ type Files = BTreeMap<String, String>;
 
 /// The page whose headings name Kagero's subcommands.
 const REFERENCE: &str = "deploy/docs/reference/commands.md";
+/// Where the paths that `follow` takes begin.
+const GUIDES: &str = "deploy/docs/guides";
+/// Pages, each with the test that runs all its blocks.
+const FOLLOWED_PAGES: [(&str, &str); 1] = [(
+    "deploy/docs/tutorial.md",
+    "tests/operations/vm/cases/tutorial",
+)];
+/// Commands, each with the test that puts it together from several statements.
+const ASSEMBLED: [(&str, &str); 1] = [(
+    "tenant create --env-file --set --snapshots",
+    "tests/operations/tenants/cases/backups",
+)];
 /// Words of the shell, and programs, that do nothing that a test of Kagero could try.
 const PLAIN: &str = "export cd cat echo printf mkdir cp mv rm ls chmod umask tee head tail grep sed sort cut tr test sleep xargs \
     base64 jq tar for while until do done if then else fi set exit true read";
@@ -48,6 +61,18 @@ const WITH_VERBS: [&str; 11] = [
 struct Form {
     words: Vec<String>,
     flags: BTreeSet<String>,
+}
+
+impl Form {
+    fn text(&self) -> String {
+        let words: Vec<&str> = self
+            .words
+            .iter()
+            .chain(&self.flags)
+            .map(|it| &**it)
+            .collect();
+        words.join(" ")
+    }
 }
 
 /// Joins each line that ends with a backslash or a pipe to the next. The number is that of the first line.
@@ -90,7 +115,18 @@ fn split(line: &str) -> (Vec<Vec<String>>, &str) {
 
 /// `None` for a command that needs no test. `subcommands` has entries such as `backup restore`.
 fn form(command: &[String], subcommands: &BTreeSet<&str>) -> Option<Form> {
-    // `ssh HOST sudo kagero …` and `do kubectl …` are commands of these programs.
+    let is_at = |index: usize, word: &str| command.get(index).is_some_and(|it| it == word);
+    if is_at(0, "ssh") && command.len() > 2 && !command[1].starts_with('-') {
+        return form(&command[2..], subcommands);
+    }
+    // Kagero is the workspace's `default-run`.
+    if is_at(0, "cargo") && is_at(1, "run") && is_at(2, "--release") && is_at(3, "--") {
+        return form(
+            &[&["kagero".to_owned()], &command[4..]].concat(),
+            subcommands,
+        );
+    }
+    // `ssh -t HOST sudo kagero …` and `do kubectl …` are commands of these programs.
     let is_prefix = |word: &&String| word.contains('=') || *word == "sudo";
     let wrapped = command.iter().position(|word| WRAPPED.contains(&&**word));
     let is_runner = |word: &String| ["ssh", "do", "then", "until", "while"].contains(&&**word);
@@ -141,8 +177,8 @@ fn form(command: &[String], subcommands: &BTreeSet<&str>) -> Option<Form> {
     })
 }
 
-/// The words of each statement of the tests that run programs.
-fn tested_statements(files: &Files) -> Vec<Vec<String>> {
+/// The tests that run programs, each without the lines that are comments.
+fn tests(files: &Files) -> impl Iterator<Item = (&str, String)> {
     let is_test = |path: &str| {
         let runs_nothing = ["tests/repo/", "tests/released/", "tests/fuzz/corpus/"];
         let is_text = path
@@ -152,14 +188,93 @@ fn tested_statements(files: &Files) -> Vec<Vec<String>> {
             && !is_text
             && !runs_nothing.iter().any(|it| path.starts_with(it))
     };
-    let mut found = Vec::new();
-    for (path, text) in files.iter().filter(|(path, _)| is_test(path)) {
-        let is_code = |line: &&str| {
-            !["#", "//"]
-                .iter()
-                .any(|it| line.trim_start().starts_with(it))
+    let is_code = |line: &&str| {
+        !["#", "//"]
+            .iter()
+            .any(|it| line.trim_start().starts_with(it))
+    };
+    let tests = files.iter().filter(move |(path, _)| is_test(path));
+    tests.map(move |(path, text)| {
+        let code: Vec<_> = text.lines().filter(is_code).collect();
+        (&**path, code.join("\n"))
+    })
+}
+
+/// The first word of a shell's line without its quotes, and the rest.
+fn first_word(line: &str) -> Option<(&str, &str)> {
+    let line = line.trim_start();
+    match line.chars().next()? {
+        quote @ ('\'' | '"') => line[1..].split_once(quote),
+        _ => Some(line.split_at(line.find([' ', ')', ';']).unwrap_or(line.len()))),
+    }
+}
+
+/// The page and the text of each `follow GUIDE TEXT` in a script.
+fn follows(code: &str) -> impl Iterator<Item = (String, &str)> {
+    code.lines().filter_map(move |line| {
+        let (before, arguments) = line.split_once("follow ")?;
+        let (mut guide, rest) = first_word(arguments)?;
+        if guide == "$GUIDE" {
+            guide = code.split_once("GUIDE=")?.1.split_whitespace().next()?;
+        }
+        let page = match guide.strip_prefix("../") {
+            Some(path) => format!("{}/{path}", GUIDES.rsplit_once('/')?.0),
+            None => format!("{GUIDES}/{guide}"),
         };
-        let mut code = text.lines().filter(is_code).collect::<Vec<_>>().join("\n");
+        let is_call = before.is_empty() || before.ends_with([' ', '(']);
+        let is_page = guide.rsplit_once('.').is_some_and(|(_, end)| end == "md");
+        (is_call && is_page).then_some((page, first_word(rest)?.0))
+    })
+}
+
+/// The blocks that `follow` can find, each with the line of its opening fence.
+fn blocks(page: &str) -> Vec<(usize, String)> {
+    let (mut found, mut open) = (Vec::new(), None::<(usize, String)>);
+    for (index, line) in page.lines().enumerate() {
+        match (line.starts_with("```"), &mut open) {
+            (true, None) => open = Some((index + 1, String::new())),
+            (true, Some(_)) => found.extend(open.take()),
+            (false, Some((_, block))) => block.extend([line, "\n"]),
+            (false, None) => {}
+        }
+    }
+    found
+}
+
+/// The page and line of each block that a test follows. A `follow` that would not find its block is a fault.
+fn followed_blocks(files: &Files, faults: &mut Vec<String>) -> BTreeSet<(String, usize)> {
+    let blocks_of = |page: &str| files.get(page).map_or_else(Vec::new, |text| blocks(text));
+    let mut followed = BTreeSet::new();
+    for (path, code) in tests(files) {
+        for (page, text) in follows(&code) {
+            let mut found = blocks_of(&page);
+            found.retain(|(_, block)| block.contains(text));
+            if let [(line, _)] = found[..] {
+                followed.insert((page, line));
+            } else {
+                let count = found.len();
+                faults.push(format!(
+                    "{path}: {count} blocks of {page} have `{text}`, not one"
+                ));
+            }
+        }
+        for (page, test) in FOLLOWED_PAGES {
+            if test == path && code.contains(page) {
+                followed.extend(
+                    blocks_of(page)
+                        .into_iter()
+                        .map(|(line, _)| (page.to_owned(), line)),
+                );
+            }
+        }
+    }
+    followed
+}
+
+/// The words of each statement of the tests.
+fn tested_statements(files: &Files) -> Vec<Vec<String>> {
+    let mut found = Vec::new();
+    for (path, mut code) in tests(files) {
         if path
             .rsplit_once('.')
             .is_some_and(|(_, end)| ["rs", "py"].contains(&end))
@@ -187,6 +302,14 @@ fn runs(statement: &[String], form: &Form) -> bool {
         && form.flags.iter().all(|flag| statement.contains(flag))
 }
 
+fn is_assembled(files: &Files, form: &Form) -> bool {
+    let has_flags = |test: &String| form.flags.iter().all(|flag| test.contains(flag));
+    let is_it = |(command, test): &(&str, &str)| {
+        *command == form.text() && files.get(*test).is_some_and(has_flags)
+    };
+    ASSEMBLED.iter().any(is_it)
+}
+
 /// The commands of the manual that are neither run nor marked.
 pub fn untested_commands(files: &Files) -> Vec<String> {
     let headings = files[REFERENCE].lines();
@@ -199,11 +322,13 @@ pub fn untested_commands(files: &Files) -> Vec<String> {
         is_manual && path != REFERENCE && path.rsplit_once('.').is_some_and(|(_, end)| end == "md")
     };
     let mut faults = Vec::new();
+    let followed = followed_blocks(files, &mut faults);
     for (path, text) in files.iter().filter(|(path, _)| is_page(path)) {
-        let (mut language, mut is_marked, mut here_document) = (None, false, None);
+        let (mut language, mut is_settled, mut here_document) = (None, false, None);
         for (line, statement) in statements(text) {
             if let Some(name) = statement.strip_prefix("```") {
-                (language, is_marked) = (language.is_none().then(|| name.to_owned()), false);
+                language = language.is_none().then(|| name.to_owned());
+                is_settled = followed.contains(&(path.clone(), line));
                 continue;
             }
             if here_document.is_some() {
@@ -221,14 +346,15 @@ pub fn untested_commands(files: &Files) -> Vec<String> {
             });
             let (commands, comment) = split(statement);
             let has_mark = comment.to_lowercase().contains("untried");
-            is_marked |= has_mark && statement.starts_with('#');
+            is_settled |= has_mark && statement.starts_with('#');
             let forms = commands
                 .iter()
                 .filter_map(|command| form(command, &subcommands));
-            for form in forms.filter(|_| !has_mark && !is_marked) {
-                if !tested.iter().any(|statement| runs(statement, &form)) {
-                    let words: Vec<_> = form.words.into_iter().chain(form.flags).collect();
-                    let words = words.join(" ");
+            for form in forms.filter(|_| !has_mark && !is_settled) {
+                if !tested.iter().any(|statement| runs(statement, &form))
+                    && !is_assembled(files, &form)
+                {
+                    let words = form.text();
                     faults.push(format!(
                         "{path}:{line}: no test runs `{words}`: add one, or the comment `# untried`"
                     ));
@@ -262,6 +388,8 @@ fn a_command_that_no_test_runs_is_found() {
     for good in [
         "sudo kagero backup save --now=1 shop | grep -c 'a; b'  # no --other",
         "kubectl -n shop rollout undo deployment/web",
+        "cargo run --release -- backup save --now",
+        "ssh b ask backup save --now",
         "cat <<'END'\nanything\nEND",
         "kagero backup save --all  # untried",
         "# Untried:\nhelm install a\ntofu apply",
@@ -271,9 +399,44 @@ fn a_command_that_no_test_runs_is_found() {
     for bad in [
         "kagero backup save --all",
         "a=$(ssh b sudo kagero backup save \\\n  --all)",
+        "cargo run --release -- backup save --all",
+        "ssh b sh install.sh --token t",
         "kubectl rollout status deployment/web",
         "tofu apply  # untried\nhelm install a",
     ] {
         assert_eq!(faults(bad), 1, "{bad}");
     }
+}
+
+#[test]
+fn a_block_that_a_test_follows_counts_as_run() {
+    let faults = |page: &str, test: &str, script: &str| {
+        let blocks = "```sh\nhelm install a\nhelm list\n```\n```sh\ntofu apply a\n```\n";
+        let files = [(REFERENCE, ""), (page, blocks), (test, script)];
+        let files = files.map(|(path, text)| (path.to_owned(), text.to_owned()));
+        untested_commands(&files.into()).len()
+    };
+    for (script, expected) in [
+        ("", 3),
+        ("follow a.md 'm install' s/a/b/", 1),
+        (
+            "readonly GUIDE=a.md B=c\nd=$(E=f follow \"$GUIDE\" tofu)",
+            2,
+        ),
+        ("follow ../guides/a.md list\nfollow a.md tofu", 0),
+        (
+            "# follow a.md tofu\nprinted a.md tofu\nunfollow a.md tofu",
+            3,
+        ),
+        // The call itself is a fault: it finds two blocks, none, or no page.
+        ("follow a.md ' a'", 4),
+        ("follow a.md gone", 4),
+        ("follow b.md tofu", 4),
+    ] {
+        let found = faults("deploy/docs/guides/a.md", "tests/case", script);
+        assert_eq!(found, expected, "{script}");
+    }
+    let [(page, test)] = FOLLOWED_PAGES;
+    assert_eq!(faults(page, test, &format!("PAGE={page}")), 0);
+    assert_eq!(faults(page, test, ""), 3);
 }
