@@ -574,7 +574,7 @@ fn impure_words_in_pure_rooms_are_found() {
             "src/kubernetes/control/plan.rs",
             bad,
             good,
-        )
+        );
     };
     check("async fn f() {}", "fn asynchronous() {}");
     check("let now = Timestamp::now();", "fn f(now: Timestamp) {}");

@@ -252,7 +252,7 @@ impl NodeActors {
             cloud: env.cloud.clone(),
             unattended: options.auto_recover,
         };
-        if wiring.keeping.is_some() && contact.may_vote {
+        if wiring.durability.is_some() && contact.may_vote {
             unaided::start(recovery.clone());
         }
         let recovery_coordinator = RecoveryCoordinator::new(recovery).start();

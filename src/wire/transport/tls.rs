@@ -5,7 +5,7 @@
 //! certificate. The listening node learns the peer's role ([`PeerRole`]), and decides which messages the peer may send.
 //!
 //! The API server asks its clients for a certificate. The handshake succeeds even if the certificate is missing or
-//! invalid, because only an HTTP response can explain what is wrong. `http/identity.rs` then refuses the requests of
+//! invalid, because only an HTTP response can explain what is wrong. `node/http/auth/identity.rs` then refuses the requests of
 //! such clients.
 //!
 //! Kernel TLS is not used. It would save less than a second of CPU for each GiB, and would need `unsafe` code.

@@ -1,4 +1,4 @@
-//! Which headers pass the proxy, and which it adds.
+//! Removes hop-by-hop headers, and rewrites a request's headers for the backend. Headers for visitors are added in `forward.rs`.
 
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use kagero_http_client::header_value;
