@@ -22,6 +22,9 @@ run_node() {
   umask 077
   mkdir -p /run/kagero /var/lib/kagero
   cat /proc/sys/kernel/random/uuid >"$machine/invocation"
+  set -a
+  # shellcheck source=/dev/null
+  [[ ! -f /etc/kagero/environment ]] || source /etc/kagero/environment
   exec /usr/local/bin/kagero run --config /etc/kagero/config.yaml --cloud "$cloud"
 }
 

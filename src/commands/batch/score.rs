@@ -63,7 +63,7 @@ impl ScorePattern {
             return scores;
         }
         for line in text.lines().rev() {
-            let series = if line.trim_start().starts_with('#') {
+            let series = if is_comment(line) {
                 &mut scores.comments
             } else {
                 &mut scores.plain
@@ -76,6 +76,12 @@ impl ScorePattern {
         }
         scores
     }
+}
+
+/// Whether a line has the form of a comment in an answer. A judge's heading, as in `### Score` or `#12 Score`, does not.
+fn is_comment(line: &str) -> bool {
+    let rest = line.trim_start().strip_prefix('#');
+    rest.is_some_and(|rest| !rest.starts_with(|c: char| c == '#' || c.is_ascii_digit()))
 }
 
 /// What matters of a row of scores, however long it is.
@@ -362,6 +368,8 @@ mod tests {
             (["=70", "=70\n=0"], ["70", "0"]),
             (["=0\n# =70", "=70"], ["0", "70"]),
             (["# =1", "# =2"], ["1", "2"]),
+            (["### =0", "=70"], ["0", "70"]),
+            (["#12 =0", "=70"], ["0", "70"]),
             (["=nan", "=inf"], ["nan", "inf"]),
             (
                 ["=9007199254740993", "=9007199254740992"],

@@ -38,7 +38,9 @@ impl Checkpoint for FileCheckpoint {
         let temporary_path = self.path.with_extension("tmp");
         let mut options = fs::OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
-        options.open(&temporary_path)?.write_all(bytes)?;
+        let written = options.open(&temporary_path)?.write_all(bytes);
+        // The part that was written would keep the file system full.
+        written.or_else(|error| fs::remove_file(&temporary_path).and(Err(error)))?;
         fs::rename(temporary_path, &self.path)
     }
 

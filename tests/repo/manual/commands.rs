@@ -433,7 +433,7 @@ fn a_block_that_a_test_follows_counts_as_run() {
         ("follow a.md gone", 4),
         ("follow b.md tofu", 4),
     ] {
-        let found = faults("deploy/docs/guides/a.md", "tests/case", script);
+        let found = faults(concat!("deploy/docs", "/guides/a.md"), "tests/case", script);
         assert_eq!(found, expected, "{script}");
     }
     let [(page, test)] = FOLLOWED_PAGES;

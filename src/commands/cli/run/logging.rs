@@ -37,6 +37,7 @@ const ALIASES: &[(&str, &str, &str)] = &[
     ("kagero_actors::leader", "kagero_leader", ""),
     ("kagero_actors::protocol", "kagero_protocol", ""),
     ("kagero_actors::protocol::client", "kagero_cluster::rpc", ""),
+    ("kagero_images", "kagero_image_format", "credentials"),
     ("kagero_env::cloud", "kagero_cloud", ""),
     ("kagero_epochs::disk::keeper", "kagero_epochs::disk::copy_writer", ""),
     ("kagero_epochs::membership::joiner::restore_plan", "kagero_epochs::membership::joiner::restorer", ""),
@@ -146,6 +147,7 @@ mod tests {
             ("kagero_env::tls", "kagero_transport::tls"),
             ("kagero_node", "kagero_assembly::stop"),
             ("kagero_machine::worker", "kagero_local_pods::worker::agent"),
+            ("kagero_images", "kagero_image_format::credentials"),
             ("kagero::cli::run", "kagero::cli::run"),
             ("kagero_leader::watchman", "kagero_leader::monitor"),
             (

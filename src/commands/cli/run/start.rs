@@ -207,7 +207,10 @@ impl Run {
         let keeps_copies = parts.reserved.is_some();
         parts.lacks_disk = self.local_snapshots && !keeps_copies;
         if env.runtime.runs_pods() {
-            parts.sleepers = Some(Rc::new(FileCheckpoint::new(run_dir.join("sleepers"))));
+            // The file has Secrets, and changes often.
+            if kagero_linux::state_files::is_in_memory(run_dir) {
+                parts.sleepers = Some(Rc::new(FileCheckpoint::new(run_dir.join("sleepers"))));
+            }
             let settings = devices::Settings::new(run_dir, &runtime_options.data_dir);
             parts.devices = Some(devices::Devices::open(settings, env.clock.clone()).await);
             parts.storage_drivers = Some(Rc::new(DriverSockets::new(&runtime_options.data_dir)));

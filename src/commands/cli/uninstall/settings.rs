@@ -31,16 +31,19 @@ const DIRECTORY_SETTINGS: [(&str, &str); 4] = [
 /// The node's folders whose entries all have generated names (see [`is_generated_name`]).
 const FOLDERS_WITH_GENERATED_NAMES: [&str; 4] = ["configurations", "layers", "pods", "users"];
 /// The entries that a node creates directly in its directories. Only their names are checked, not their content.
-const NODE_FILES: [&str; 10] = [
+const NODE_FILES: [&str; 13] = [
     "device-plugins",
     "devices.json",
     "devices.tmp",
+    "fence",
     "former-devices.json",
     "images.json",
     "leases",
     "leases.tmp",
     "locks",
     "pod-range",
+    "sleepers",
+    "sleepers.tmp",
     "storage-drivers.json",
 ];
 /// The folder with the state of Kagero's own container runtime. `RUNTIME_FOLDER_ENTRIES` lists the names in that folder.
@@ -161,6 +164,8 @@ fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
             ["members", "snapshots"].contains(&name)
                 || name.starts_with(|first: char| first.is_ascii_digit())
         },
+        "cache" => |name| name.parse::<kagero_images::Digest>().is_ok(),
+        "askers" => |name| name.parse::<std::net::IpAddr>().is_ok(),
         record::FILE => return Ok(true),
         _ if name.starts_with(kagero_durable::DRAFT_PREFIX) => return Ok(true),
         "storage" => |name| name == ".records" || is_generated_name(name),
@@ -227,6 +232,10 @@ mod tests {
             fs::create_dir_all(data_path("registry/upload-1")).unwrap();
             fs::create_dir_all(data_path("state.1/changes")).unwrap();
             fs::create_dir_all(data_path("journal")).unwrap();
+            fs::create_dir_all(data_path("cache").join(kagero_images::Digest::of(b"").as_str()))
+                .unwrap();
+            fs::create_dir_all(data_path("askers/10.42.0.2")).unwrap();
+            fs::write(data_path("sleepers"), "").unwrap();
             fs::write(data_path(record::FILE), "").unwrap();
         };
         for foreign_path in [
@@ -236,6 +245,7 @@ mod tests {
             "journal/monday",
             "c/main.c",
             "registry/docker",
+            "cache/thumbnails",
         ] {
             create_node_files();
             fs::create_dir_all(data_path(foreign_path)).unwrap();

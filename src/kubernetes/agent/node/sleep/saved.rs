@@ -22,8 +22,8 @@ use crate::types::DesiredPod;
 
 /// How long a new process waits for a leader, whose definitions may be newer.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
-/// The most that is saved, because each change writes it all. Further pods wait for a leader.
-const SAVED_BYTES_MAX: u64 = 16 << 20;
+/// The most that is saved, because each change writes it all, into memory that small pods need too. Further pods wait for a leader.
+const SAVED_BYTES_MAX: u64 = 4 << 20;
 
 /// The arguments of [`Data::new`].
 type Pairs = Vec<(String, ByteString, bool)>;

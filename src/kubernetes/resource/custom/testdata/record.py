@@ -28,7 +28,7 @@ class Server:
 
     def __init__(self) -> None:
         folder = os.environ["TMPDIR"] + "/kubernetes"
-        subprocess.run([FOLDER.parents[3] / "tests/tools/kubernetes-up", folder], check=True)
+        subprocess.run([FOLDER.parents[4] / "tests/tools/kubernetes-up", folder], check=True)
         tls = ssl.create_default_context(cafile=folder + "/server.crt")
         self.connection = http.client.HTTPSConnection("127.0.0.1", 16443, context=tls)
 

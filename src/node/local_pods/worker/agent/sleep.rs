@@ -107,6 +107,9 @@ impl NodeAgent {
             && let Err(error) = checkpoint.put(&bytes)
         {
             warn!(%error, "cannot save the pods that may sleep in --run-dir: after a restart of this process they may need a leader to wake");
+            if let Err(error) = checkpoint.put(&[]) {
+                warn!(%error, "cannot remove their outdated definitions either");
+            }
         }
     }
 
