@@ -166,6 +166,7 @@ fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
         },
         "cache" => |name| name.parse::<kagero_images::Digest>().is_ok(),
         "askers" => |name| name.parse::<std::net::IpAddr>().is_ok(),
+        "troubles" => |name| name.starts_with(|first: char| first.is_ascii_uppercase()),
         record::FILE => return Ok(true),
         _ if name.starts_with(kagero_durable::DRAFT_PREFIX) => return Ok(true),
         "storage" => |name| name == ".records" || is_generated_name(name),
