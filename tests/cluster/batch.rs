@@ -410,6 +410,25 @@ fn the_claim_of_a_solver_never_beats_its_judge() {
     project.expect("run --resume shared", 0, warning);
     let crashed = run("crash", "-- './claim | ./judge; exit 4'", 1, "exit code 4");
     assert_eq!(crashed, json!([null, null, null]));
+
+    // A claim counts if nobody judges, but not where a judge has kept silent.
+    project.write(
+        "partly",
+        "#!/bin/sh\necho '# Score = 70'; [ $1 = 2 ] || echo Score = 3 >&2\n",
+    );
+    project.expect(
+        "run --local --seeds 1-3 --out alone -- ./partly 2",
+        0,
+        "mean 70,",
+    );
+    let unjudged =
+        "1 cases have only a score in a `#` comment, while others have a judge's (case 2";
+    project.expect(
+        "run --local --seeds 1-3 --out partly.run -- ./partly {}",
+        1,
+        unjudged,
+    );
+    project.expect("compare --json alone partly.run", 0, r#""failed":1"#);
 }
 
 #[test]

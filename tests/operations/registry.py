@@ -1,7 +1,7 @@
 """registry.py ADDRESS PORT FOLDER: a registry that counts. Like Docker Hub, it wants a token even for public images.
 
-Each repository has one image: FOLDER/base.tar, and a layer of its own with the file /name. Only `ann:secret` may pull the
-repository `private`. Each download of a manifest or blob is a line in FOLDER/downloads: repository, kind and digest.
+Each repository has one image: FOLDER/base.tar, and a layer of its own with the file /name. Only `ann:secret` may pull
+the repository `private`. Each download is a line in FOLDER/downloads: repository, kind and digest.
 """
 
 import base64

@@ -133,6 +133,9 @@ pub struct Outcome {
     /// A different score earlier in the same output.
     #[serde(default)]
     pub superseded: Option<String>,
+    /// Whether the score is only the solver's claim.
+    #[serde(default)]
+    pub is_claim: bool,
     pub stdout: Bytes,
     pub stderr: Bytes,
     /// For each file of [`Setup::keep`], its content or why it has none. The runner names no path.
@@ -151,6 +154,7 @@ impl Outcome {
             score: None,
             overruled: None,
             superseded: None,
+            is_claim: false,
             stdout: Bytes::new(),
             stderr: Bytes::new(),
             kept: Vec::new(),

@@ -36,6 +36,9 @@ pub struct Record {
     /// A different score that an output has before the one that counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub superseded: Option<String>,
+    /// Whether the score is only the solver's claim. That counts only in a run in which nobody judges.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub claimed: bool,
     /// Why a file of `--keep` is missing, though the case did not fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unkept: Option<String>,
@@ -79,6 +82,7 @@ impl Record {
             usage: outcome.usage,
             overruled,
             superseded,
+            claimed: is_good && outcome.is_claim,
             unkept: kept.find_map(|(file, content)| {
                 Some(format!("{}: {}", file.display(), content.as_ref().err()?))
             }),

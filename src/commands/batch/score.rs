@@ -143,6 +143,12 @@ pub struct Printed {
 }
 
 impl Printed {
+    /// Whether it has scores, and all of them are in comments.
+    pub fn has_only_claims(&self) -> bool {
+        let has_score = |outputs: [&Series; 2]| outputs.iter().any(|it| it.last.is_some());
+        self.ranks().map(has_score) == [false, true]
+    }
+
     /// Standard output and standard error: first their plain lines, then their comments.
     fn ranks(&self) -> [[&Series; 2]; 2] {
         let Self { stdout, stderr } = self;

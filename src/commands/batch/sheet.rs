@@ -27,7 +27,16 @@ pub struct Sheet {
 impl Sheet {
     pub fn read(folder: &Path) -> anyhow::Result<Self> {
         let (mut summary, mut scores) = (Summary::default(), BTreeMap::new());
+        let mut as_recorded = Summary::default();
         results::read(folder, &mut |record| {
+            as_recorded.add(&record);
+            Ok(())
+        })?;
+        let unjudged = as_recorded.unjudged();
+        results::read(folder, &mut |mut record| {
+            if record.claimed && unjudged.is_some() {
+                (record.score, record.error) = (None, unjudged.clone());
+            }
             summary.add(&record);
             let score = record.score();
             scores.insert(record.case, score);
@@ -92,5 +101,6 @@ pub fn best(sheets: &[Sheet], rules: Rules) -> Best {
 pub fn other_inputs_warning(plan: &Plan, sheets: &[Sheet]) -> Option<String> {
     let differ = matches!(plan.cases, Source::Each(_))
         && plans(sheets).any(|other| other.input_digest != plan.input_digest);
-    differ.then(|| "the runs' inputs differ; cases are paired by their names".to_owned())
+    let text = "the runs' inputs differ, or some have fewer; cases are paired by their names";
+    differ.then(|| text.to_owned())
 }

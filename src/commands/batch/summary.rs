@@ -27,6 +27,7 @@ pub struct Summary {
     overruled: Tally,
     superseded: Tally,
     unkept: Tally,
+    claimed: Tally,
 }
 
 /// How many cases have a trouble, and what it was in the first of them.
@@ -71,6 +72,10 @@ impl Summary {
         if let Some(reason) = &record.unkept {
             self.unkept.add(&record.case, reason);
         }
+        if let Some(score) = record.score.as_ref().filter(|_| record.claimed) {
+            self.claimed
+                .add(&record.case, &format!("it claims {score}"));
+        }
         if let Some(score) = record.score() {
             self.scored += 1;
             self.signs = self.signs.with(score);
@@ -100,6 +105,14 @@ impl Summary {
 
     pub fn slowest_seconds(&self) -> Option<f64> {
         self.slowest.as_ref().map(|one| one.seconds)
+    }
+
+    /// Names the cases that have only the solver's claim, if other cases have a judge's score.
+    pub fn unjudged(&self) -> Option<String> {
+        let trouble = "have only a score in a `#` comment, while others have a judge's";
+        let remedy = "Let the judge print `Score = 0` for a wrong answer, or name it with --scorer";
+        let text = self.claimed.warning(trouble, remedy);
+        text.filter(|_| self.scored > self.claimed.count)
     }
 
     /// What casts doubt on the run, whatever the rules.

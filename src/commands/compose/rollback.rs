@@ -227,7 +227,7 @@ impl Rollback<'_> {
                 && matches!(key(claim), (CLAIM, name) if mounted.contains(name))
             {
                 print_stderr(format_args!(
-                    "the files of {path} are in a claim, and stay as they are"
+                    "the files of {path} are in a claim: a small copy goes back with its version, and all else stays as it is"
                 ));
             }
         }

@@ -195,7 +195,8 @@ impl RemoveArgs {
             };
             outcome = Box::pin(mover.run(&all, !self.with_volumes)).await?;
         } else {
-            let remedy = "They can move only while its node runs and is ready. Start it";
+            let remedy = "Those with backups can come back afterwards with `kagero backup restore`. They can move with all their \
+                          data only while its node runs and is ready. Start it";
             self.refuse_for(&holdings.at_stake(), remedy)?;
         }
         // An earlier run may have ended before their backups.

@@ -202,7 +202,7 @@ impl Course {
         let failed = summary.failed;
         outcome.map_err(|error| {
             if failed == summary.done && (failed > 0 || error.is::<BuildFailed>()) {
-                anyhow!("{error:#}\nMend the command, or add missing files with --send. Then remove {folder}, and start again.")
+                anyhow!("{error:#}\nFix the command, or add missing files with --send. Then remove {folder}, and start again.")
             } else {
                 anyhow!("{error:#}\nThe results so far are kept. To go on: kagero batch run --resume {folder}")
             }
@@ -211,7 +211,7 @@ impl Course {
             failed == 0,
             "{failed} of the cases failed; results.jsonl and err/ in {folder} say why. To run them again: kagero batch run --resume {folder} --failed"
         );
-        Ok(())
+        summary.unjudged().map_or(Ok(()), |text| Err(anyhow!(text)))
     }
 
     fn print_summary(&self, seconds: f64, cost: Option<f64>, stopped: Option<&str>) {

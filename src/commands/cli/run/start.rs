@@ -260,7 +260,9 @@ impl Run {
         }
         node.stop().await;
         if timeout(CLOSE_TIMEOUT, runtime.close()).await.is_err() {
-            warn!("the container engine is still creating a container, which may be left behind");
+            warn!(
+                "the container runtime is still busy: a container may be left behind, or a new image be pulled again"
+            );
         }
         let has_late_signal = stop_signals.race(async {}).await.is_err();
         match ending {

@@ -651,6 +651,16 @@ impl ContainerRuntime for NativeRuntime {
         }))
     }
 
+    /// Without this, the next boot would distrust the layers that were pulled since the last collection.
+    async fn close(&self) {
+        let now = self.clock.wall_time().into();
+        let collect =
+            move |inner: &Inner| inner.images.collect(kagero_images::Limits::default(), now);
+        if let Err(error) = self.offload(collect).await {
+            warn!(%error, "cannot write the newest images to the disk; after a reboot they are pulled again");
+        }
+    }
+
     fn share_images(&self, neighbours: kagero_images::Neighbours) {
         self.inner.images.share_with(neighbours);
     }

@@ -156,6 +156,7 @@ impl<'a> Bench<'a> {
             score: decision.score,
             overruled: decision.overruled,
             superseded: decision.superseded,
+            is_claim: of_scorer.is_none() && own.has_only_claims(),
             stdout: stdout.into(),
             stderr: stderr.finish().into(),
             kept: self.kept_files(),
