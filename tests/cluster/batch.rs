@@ -428,7 +428,7 @@ fn the_claim_of_a_solver_never_beats_its_judge() {
         1,
         unjudged,
     );
-    project.expect("compare --json alone partly.run", 0, r#""failed":1"#);
+    project.expect("compare --json alone partly.run", 0, r#""failed": 1"#);
 }
 
 #[test]
