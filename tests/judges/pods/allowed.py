@@ -2,9 +2,8 @@
 
 import re
 
-import volumes
-
 import images
+import volumes
 
 PAGE = "deploy/docs/reference/kubernetes.md"
 FATE = r"status (phase|reason|.* state \w+ reason)"

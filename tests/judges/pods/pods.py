@@ -3,9 +3,8 @@
 import copy
 import random
 
-import volumes
-
 import images
+import volumes
 
 NAMESPACE = "judged"
 # side.py puts the name of its node here.

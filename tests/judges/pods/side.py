@@ -17,9 +17,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pods
-from volumes import HOST
-
 from images import TOOLS
+from volumes import HOST
 
 PODS_AT_ONCE = 24
 START_SECONDS = 120

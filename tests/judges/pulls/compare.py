@@ -10,9 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-import registries
-
 import images
+import registries
 
 Tree = dict[str, str]
 # Cases that some versions of containerd refuse, by the start of their name. Kagero must then give the plain image.

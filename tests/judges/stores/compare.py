@@ -8,10 +8,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
+from node import check_says, running, save_and_restore, until
 from stores import BUCKET, S3, Azure, Google, MinIO, Store, kind_of
 from wire import Answer, Recorder, Request
-
-from node import check_says, running, save_and_restore, until
 
 tally: Counter[str] = Counter()
 # Gives the SDK the answer that Kagero got.
