@@ -422,13 +422,82 @@ fn the_claim_of_a_solver_never_beats_its_judge() {
         "mean 70,",
     );
     let unjudged =
-        "1 cases have only a score in a `#` comment, while others have a judge's (case 2";
+        "1 cases have a score only in a `#` comment, while others have one on standard error";
     project.expect(
         "run --local --seeds 1-3 --out partly.run -- ./partly {}",
         1,
         unjudged,
     );
     project.expect("compare --json alone partly.run", 0, r#""failed": 1"#);
+
+    // The same for a claim in a plain line, which the judge confirms in the other cases.
+    project.write(
+        "plainly",
+        "#!/bin/sh\necho Score = 70; [ $1 = 2 ] || echo Score = 70 >&2\n",
+    );
+    let unjudged =
+        "1 cases have a score only on standard output, while others have one on both outputs";
+    project.expect(
+        "run --local --seeds 1-3 --out plain -- ./plainly {}",
+        1,
+        unjudged,
+    );
+    project.expect("compare --json alone plain", 0, r#""failed": 1"#);
+    project.expect(
+        "run --local --seeds 1-3 --out judged -- 'echo Score = 3 >&2'",
+        0,
+        "",
+    );
+    project.expect("run --local --seeds 1-3 --out never -- ./plainly 2", 0, "");
+    project.expect(
+        "compare judged never",
+        0,
+        "one of them has the solver's claims",
+    );
+    // Nobody claims a wrong answer.
+    let honest = "'[ {} = 2 ] || echo Score = 3; echo Score = $(({} == 2 ? 0 : 3)) >&2'";
+    project.expect(
+        &format!("run --local --seeds 1-3 --out honest -- {honest}"),
+        0,
+        "1 scored 0",
+    );
+}
+
+#[test]
+fn a_command_that_fails_before_a_pipe_fails_its_case() {
+    let project = Project::new("no-such-kubeconfig".into());
+    project.write(
+        "solve",
+        "#!/bin/sh\necho answer; [ $1 != 2 ] || kill -SEGV $$\n",
+    );
+    project.write("judge", "#!/bin/sh\nread answer; echo Score = 3\n");
+    let crashed = "a command before a | ended with exit code 139 (SIGSEGV)";
+    for (out, rest) in [
+        ("line", "-- './solve {} | ./judge'"),
+        ("scorer", "--scorer './solve {} | ./judge' -- true"),
+    ] {
+        project.expect(
+            &format!("run --local --slots 1 --seeds 1-3 --out {out} {rest}"),
+            1,
+            "1 failed",
+        );
+        let results = project.results(out);
+        assert!(
+            results["2"]["error"].as_str().unwrap().contains(crashed),
+            "{results:?}"
+        );
+        assert_eq!(results["3"]["score"], 3);
+    }
+    project.expect(
+        "run --local --seeds 1 --out built --build './solve 2 | cat' -- ./judge",
+        1,
+        crashed,
+    );
+    project.expect(
+        "run --local --seeds 1 --out enough -- 'yes | ./judge'",
+        0,
+        "mean 3,",
+    );
 }
 
 #[test]

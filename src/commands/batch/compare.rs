@@ -127,6 +127,7 @@ impl Comparison {
         let first_plan = sheet::plans(sheets).next();
         let mut warnings =
             Vec::from_iter(first_plan.and_then(|plan| sheet::other_inputs_warning(plan, sheets)));
+        warnings.extend(sheet::silent_judge_warning(sheets));
         let runs = || sheets.iter().zip(&self.overall);
         if runs().any(|(sheet, run_figures)| sheet.scores.len() > run_figures.cases) {
             warnings.push(format!(

@@ -14,6 +14,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::score::Place;
+
 pub const VERSION: u32 = 1;
 /// What a runner can do within the version. See [`Setup::unknown_to`].
 pub const REVISION: u32 = 3;
@@ -133,9 +135,9 @@ pub struct Outcome {
     /// A different score earlier in the same output.
     #[serde(default)]
     pub superseded: Option<String>,
-    /// Whether the score is only the solver's claim.
+    /// `None` for the score of a scorer.
     #[serde(default)]
-    pub is_claim: bool,
+    pub place: Option<Place>,
     pub stdout: Bytes,
     pub stderr: Bytes,
     /// For each file of [`Setup::keep`], its content or why it has none. The runner names no path.
@@ -154,7 +156,7 @@ impl Outcome {
             score: None,
             overruled: None,
             superseded: None,
-            is_claim: false,
+            place: None,
             stdout: Bytes::new(),
             stderr: Bytes::new(),
             kept: Vec::new(),

@@ -14,7 +14,8 @@ use serde_json::Number;
 
 use crate::plan::Plan;
 use crate::protocol::{End, Outcome, Usage};
-use crate::score;
+use crate::rules;
+use crate::score::{self, Place};
 
 const RESULTS_FILE: &str = "results.jsonl";
 
@@ -36,9 +37,9 @@ pub struct Record {
     /// A different score that an output has before the one that counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub superseded: Option<String>,
-    /// Whether the score is only the solver's claim. That counts only in a run in which nobody judges.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub claimed: bool,
+    /// Where the command printed the score, unless it is a scorer's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<Place>,
     /// Why a file of `--keep` is missing, though the case did not fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unkept: Option<String>,
@@ -82,7 +83,7 @@ impl Record {
             usage: outcome.usage,
             overruled,
             superseded,
-            claimed: is_good && outcome.is_claim,
+            place: outcome.place.filter(|_| is_good),
             unkept: kept.find_map(|(file, content)| {
                 Some(format!("{}: {}", file.display(), content.as_ref().err()?))
             }),
@@ -91,6 +92,12 @@ impl Record {
 
     pub fn score(&self) -> Option<f64> {
         self.score.as_ref()?.as_f64()
+    }
+
+    /// The place of a score that may be a solver's claim. Nobody claims a wrong answer.
+    pub fn claim_place(&self) -> Option<Place> {
+        self.place
+            .filter(|_| !self.score().is_some_and(rules::is_mark))
     }
 
     pub fn line(&self) -> String {

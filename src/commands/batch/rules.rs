@@ -23,22 +23,28 @@ pub struct Rules {
     pub has_real_negatives: bool,
 }
 
+/// Whether a score is one of the two with which testers mark a wrong answer.
+pub fn is_mark(score: f64) -> bool {
+    matches!(score, 0.0 | -1.0)
+}
+
 /// How many scores have each sign.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Signs {
     positive: u32,
     pub zeros: u32,
+    minus_ones: u32,
+    /// Without those that are -1.
     negative: u32,
 }
 
 impl Signs {
     pub fn with(mut self, score: f64) -> Self {
-        if score < 0.0 {
-            self.negative += 1;
-        } else if score > 0.0 {
-            self.positive += 1;
-        } else {
-            self.zeros += 1;
+        match score {
+            0.0 => self.zeros += 1,
+            -1.0 => self.minus_ones += 1,
+            ..0.0 => self.negative += 1,
+            _ => self.positive += 1,
         }
         self
     }
@@ -95,7 +101,8 @@ impl Rules {
     }
 
     /// Settles what negative scores mean, whatever the direction. They mark wrong answers, unless the user allows them,
-    /// or no score is positive. How many there are plays no part, so a further mark never changes the answer.
+    /// or no score is positive. Even then, only the user can make -1 valid. How many there are plays no part, so a further
+    /// mark never changes the answer.
     pub fn seeing(self, signs: Signs) -> Self {
         let are_the_scale = signs.negative > 0 && signs.positive == 0;
         Self {
@@ -106,13 +113,13 @@ impl Rules {
 
     /// Says how negative scores were taken, unless the user has decided it.
     pub fn negatives_warning(self, signs: Signs) -> Option<String> {
-        let count = signs.negative;
-        (count > 0 && !self.allows_negative).then(|| {
-            if self.has_real_negatives {
-                format!("{count} negative scores count as valid, because none is positive; --allow-negative confirms that")
-            } else {
-                format!("{count} negative scores among positive ones count as wrong answers; see --allow-negative")
-            }
+        let (all, [_, wrong]) = (signs.negative + signs.minus_ones, self.wrong(signs));
+        (all > 0 && !self.allows_negative).then(|| match (all - wrong, wrong) {
+            (0, _) => format!("{all} negative scores count as wrong answers; see --allow-negative"),
+            (_, 0) => format!("{all} negative scores count as valid, because none is positive; --allow-negative confirms that"),
+            (valid, _) => format!(
+                "{valid} negative scores count as valid, because none is positive, and {wrong} of -1 as wrong answers; see --allow-negative"
+            ),
         })
     }
 
@@ -120,6 +127,7 @@ impl Rules {
     pub fn valid(self, score: Option<f64>) -> Option<f64> {
         score.filter(|score| match *score {
             0.0 => self.allows_zero,
+            -1.0 => self.allows_negative,
             ..0.0 => self.has_real_negatives,
             _ => true,
         })
@@ -127,8 +135,13 @@ impl Rules {
 
     /// How many of the scores are those of wrong answers: zeros, and negative ones.
     pub fn wrong(self, signs: Signs) -> [u32; 2] {
-        [(0.0, signs.zeros), (-1.0, signs.negative)]
-            .map(|(score, count)| count * u32::from(self.valid(Some(score)).is_none()))
+        let [zeros, minus_ones, negative] = [
+            (0.0, signs.zeros),
+            (-1.0, signs.minus_ones),
+            (-2.0, signs.negative),
+        ]
+        .map(|(score, count)| count * u32::from(self.valid(Some(score)).is_none()));
+        [zeros, minus_ones + negative]
     }
 
     pub fn better(self, one: f64, other: f64) -> f64 {
@@ -200,6 +213,8 @@ mod tests {
             (&[0], false),
             (&[5, -1, -2, -3, -4], false),
             (&[0, -5, -5], true),
+            (&[0, -1, -1], false),
+            (&[-1, -5], true),
         ] {
             let signs = scores.iter().copied().map(f64::from);
             let signs = signs.fold(Signs::default(), Signs::with);
@@ -209,7 +224,8 @@ mod tests {
                     ..Rules::default()
                 };
                 let rules = rules.seeing(signs);
-                assert_eq!(rules.valid(Some(-1.0)).is_some(), are_real, "{scores:?}");
+                assert_eq!(rules.valid(Some(-2.0)).is_some(), are_real, "{scores:?}");
+                assert_eq!(rules.valid(Some(-1.0)), None, "{scores:?}");
                 assert_eq!(rules.negatives_warning(signs).is_some(), scores != [0]);
             }
         }

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use anyhow::ensure;
 use regex_lite::{Captures, Regex};
+use serde::{Deserialize, Serialize};
 use serde_json::Number;
 
 /// What the tools of AtCoder's heuristic contests print. It takes all of `1,000` or `nan`, so that these are refused.
@@ -142,11 +143,47 @@ pub struct Printed {
     pub stderr: Scores,
 }
 
+/// Where a command has printed its score. Nothing else tells a judge's score from a solver's claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Place {
+    /// In no plain line.
+    Comment,
+    Stdout,
+    Stderr,
+    Both,
+}
+
+impl Place {
+    /// Whether `other` has a score on an output that is silent here. That output may be the judge's.
+    pub fn lacks(self, other: Self) -> bool {
+        self != other && self != Self::Both && other != Self::Comment
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Comment => "in a `#` comment",
+            Self::Stdout => "on standard output",
+            Self::Stderr => "on standard error",
+            Self::Both => "on both outputs",
+        })
+    }
+}
+
 impl Printed {
-    /// Whether it has scores, and all of them are in comments.
-    pub fn has_only_claims(&self) -> bool {
-        let has_score = |outputs: [&Series; 2]| outputs.iter().any(|it| it.last.is_some());
-        self.ranks().map(has_score) == [false, true]
+    pub fn place(&self) -> Option<Place> {
+        match self
+            .ranks()
+            .map(|outputs| outputs.map(|it| it.last.is_some()))
+        {
+            [[true, true], _] => Some(Place::Both),
+            [[true, false], _] => Some(Place::Stdout),
+            [[false, true], _] => Some(Place::Stderr),
+            [_, [false, false]] => None,
+            _ => Some(Place::Comment),
+        }
     }
 
     /// Standard output and standard error: first their plain lines, then their comments.

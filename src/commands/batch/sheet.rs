@@ -10,6 +10,7 @@ use crate::commit::Commit;
 use crate::plan::{PLAN_FILE, Plan};
 use crate::results;
 use crate::rules::{Rules, Signs};
+use crate::score::Place;
 use crate::summary::{Summary, printable};
 
 /// The best valid score of each case that has one.
@@ -32,16 +33,23 @@ impl Sheet {
             as_recorded.add(&record);
             Ok(())
         })?;
-        let unjudged = as_recorded.unjudged();
         results::read(folder, &mut |mut record| {
-            if record.claimed && unjudged.is_some() {
-                (record.score, record.error) = (None, unjudged.clone());
+            if let Some(place) = record.claim_place()
+                && let Some(reason) = as_recorded.unjudged_in(place)
+            {
+                (record.score, record.error) = (None, Some(reason));
             }
             summary.add(&record);
             let score = record.score();
             scores.insert(record.case, score);
             Ok(())
         })?;
+        if let Some(reason) = as_recorded.unjudged() {
+            let name = printable(&folder.to_string_lossy());
+            print_stderr(format_args!(
+                "warning: in {name}, {reason}. They count as failed"
+            ));
+        }
         let plan = Plan::read(folder);
         if let Err(error) = &plan
             && folder.join(PLAN_FILE).exists()
@@ -96,6 +104,30 @@ pub fn best(sheets: &[Sheet], rules: Rules) -> Best {
         }
     }
     best
+}
+
+/// Names a run whose judge may have been silent in every case.
+pub fn silent_judge_warning(sheets: &[Sheet]) -> Option<String> {
+    let places = || {
+        let sheets = sheets.iter();
+        sheets.flat_map(|sheet| {
+            sheet
+                .summary
+                .places
+                .iter()
+                .map(move |place| (sheet, *place))
+        })
+    };
+    places().find_map(|(sheet, place)| {
+        let is_wider = |(other, theirs): &(&Sheet, Place)| other.folder != sheet.folder && place.lacks(*theirs);
+        let (other, theirs) = places().find(is_wider)?;
+        Some(format!(
+            "{} has scores only {place}, and {} {theirs}. If one judge scored both runs, one of them has the solver's claims \
+             instead, and the verdict is wrong: name the judge with --scorer, or match only its line with --score",
+            sheet.name(),
+            other.name()
+        ))
+    })
 }
 
 pub fn other_inputs_warning(plan: &Plan, sheets: &[Sheet]) -> Option<String> {

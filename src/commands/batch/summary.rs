@@ -1,9 +1,12 @@
 //! [`Summary`]: the figures of a run, in memory that does not grow with its cases.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::{Value, json};
 
 use crate::results::Record;
 use crate::rules::Signs;
+use crate::score::Place;
 
 /// A case had no core of its own if it waited for this part of its time, and for longer than a few time slices.
 const WAITED_PART_MAX: f64 = 0.1;
@@ -27,7 +30,10 @@ pub struct Summary {
     overruled: Tally,
     superseded: Tally,
     unkept: Tally,
-    claimed: Tally,
+    /// Where the cases have printed scores.
+    pub places: BTreeSet<Place>,
+    /// The cases of each [`Record::claim_place`].
+    claims: BTreeMap<Place, Tally>,
 }
 
 /// How many cases have a trouble, and what it was in the first of them.
@@ -72,9 +78,10 @@ impl Summary {
         if let Some(reason) = &record.unkept {
             self.unkept.add(&record.case, reason);
         }
-        if let Some(score) = record.score.as_ref().filter(|_| record.claimed) {
-            self.claimed
-                .add(&record.case, &format!("it claims {score}"));
+        self.places.extend(record.place);
+        if let (Some(place), Some(score)) = (record.claim_place(), &record.score) {
+            let tally = self.claims.entry(place).or_default();
+            tally.add(&record.case, &format!("it claims {score}"));
         }
         if let Some(score) = record.score() {
             self.scored += 1;
@@ -107,12 +114,19 @@ impl Summary {
         self.slowest.as_ref().map(|one| one.seconds)
     }
 
-    /// Names the cases that have only the solver's claim, if other cases have a judge's score.
+    /// Why the scores in this place do not count: in other cases, an output has spoken that is silent in these.
+    pub fn unjudged_in(&self, place: Place) -> Option<String> {
+        let other = self.places.iter().find(|other| place.lacks(**other))?;
+        self.claims.get(&place)?.warning(
+            &format!("have a score only {place}, while others have one {other}, so it may be the solver's claim"),
+            "Let the judge print `Score = 0` for a wrong answer, name it with --scorer, or match only its line with --score",
+        )
+    }
+
     pub fn unjudged(&self) -> Option<String> {
-        let trouble = "have only a score in a `#` comment, while others have a judge's";
-        let remedy = "Let the judge print `Score = 0` for a wrong answer, or name it with --scorer";
-        let text = self.claimed.warning(trouble, remedy);
-        text.filter(|_| self.scored > self.claimed.count)
+        self.places
+            .iter()
+            .find_map(|place| self.unjudged_in(*place))
     }
 
     /// What casts doubt on the run, whatever the rules.

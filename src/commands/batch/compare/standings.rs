@@ -297,6 +297,7 @@ mod tests {
             (Minimize, 100.0, Some(-1.0), 8),
             (Minimize, 100.0, Some(-1.0), 40),
             (Maximize, -100.0, Some(0.0), 8),
+            (Maximize, -100.0, Some(-1.0), 40),
             (Maximize, -5.0, None, 39),
             (Minimize, -5.0, None, 39),
         ] {

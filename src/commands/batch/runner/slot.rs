@@ -7,6 +7,7 @@ mod family;
 mod launch;
 mod log;
 mod machine;
+mod pipes;
 mod step;
 mod supervise;
 

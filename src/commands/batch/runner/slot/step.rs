@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use super::launch::Launcher;
 use super::machine::unnamed_file;
+use super::pipes;
 use super::supervise::{Ended, Stdout, supervise};
 use crate::bundle::{self, FILES};
 use crate::protocol::{Case, End, KEPT_BYTES_MAX, Outcome};
@@ -44,9 +45,11 @@ pub async fn build(launcher: &Launcher) -> anyhow::Result<Option<String>> {
     }
     bundle::set_writable(&files, true)?;
     let mut command = Command::new("sh");
+    let line = pipes::trapped(line).unwrap_or_else(|| line.clone());
     command.args(["-c", &format!("exec 2>&1; {line}")]);
     command.current_dir(&files).stdin(Stdio::null());
-    let ended = finish(launcher, command, BUILD_TIME_MAX, Stdout::Log, None).await?;
+    let codes = launcher.work.join(pipes::VARIABLE);
+    let ended = finish(launcher, command, &codes, BUILD_TIME_MAX, Stdout::Log, None).await?;
     bundle::set_writable(&files, false)?;
     Ok(failure(&ended.end, BUILD_TIME_MAX).map(|reason| {
         let output = [ended.stdout.finish(), ended.stderr.finish()].concat();
@@ -60,17 +63,30 @@ pub async fn build(launcher: &Launcher) -> anyhow::Result<Option<String>> {
     }))
 }
 
+/// `pipe_codes` is the file for the traps of [`pipes`].
 async fn finish<'a>(
     launcher: &Launcher,
-    command: Command,
+    mut command: Command,
+    pipe_codes: &Path,
     limit: Duration,
     kind: Stdout,
     pattern: Option<&'a ScorePattern>,
 ) -> io::Result<Ended<'a>> {
-    let ended = supervise(command, limit, kind, pattern).await?;
-    let is_end = |signal: &Signal| ended.end == End::Exited(128 + signal.as_raw());
+    command.env(pipes::VARIABLE, pipe_codes);
+    let mut ended = supervise(command, limit, kind, pattern).await?;
+    let before_pipe = pipes::take_failure(pipe_codes)?;
+    let is_end = |signal: &Signal| {
+        let code = 128 + signal.as_raw();
+        ended.end == End::Exited(code) || before_pipe == Some(code)
+    };
     if !launcher.setup.is_local && [Signal::KILL, Signal::TERM].iter().any(is_end) {
         sleep(KILLED_DELAY).await;
+    }
+    if let (End::Exited(0), Some(code)) = (&ended.end, before_pipe) {
+        ended.end = End::Failed(format!(
+            "a command before a | ended with exit code {code}{}. If it may fail, write {{ COMMAND || true; }}",
+            explain(code)
+        ));
     }
     Ok(ended)
 }
@@ -110,14 +126,10 @@ impl<'a> Bench<'a> {
         restored.context("cleaning the working directory")?;
         let solver = self.solver(&case).context("saving the input")?;
         let pattern = self.pattern.as_ref();
-        let solved = finish(
-            self.launcher,
-            solver,
-            setup.timeout,
-            Stdout::Answer,
-            pattern,
-        )
-        .await?;
+        let codes = self.directory.with_extension(pipes::VARIABLE);
+        let finish =
+            |command, limit, kind| finish(self.launcher, command, &codes, limit, kind, pattern);
+        let solved = finish(solver, setup.timeout, Stdout::Answer).await?;
         let (own, mut of_scorer) = (solved.scores(), None);
         let Ended {
             mut end,
@@ -132,8 +144,7 @@ impl<'a> Bench<'a> {
         {
             let scorer = self.scorer(line, &case, &stdout);
             let scorer = scorer.context("saving the answer for the scorer")?;
-            let scored =
-                finish(self.launcher, scorer, SCORER_TIME_MAX, Stdout::Log, pattern).await?;
+            let scored = finish(scorer, SCORER_TIME_MAX, Stdout::Log).await?;
             of_scorer = Some(scored.scores());
             stderr.push(&scored.stdout.finish());
             stderr.push(&scored.stderr.finish());
@@ -156,7 +167,7 @@ impl<'a> Bench<'a> {
             score: decision.score,
             overruled: decision.overruled,
             superseded: decision.superseded,
-            is_claim: of_scorer.is_none() && own.has_only_claims(),
+            place: own.place().filter(|_| of_scorer.is_none()),
             stdout: stdout.into(),
             stderr: stderr.finish().into(),
             kept: self.kept_files(),
@@ -185,8 +196,11 @@ impl<'a> Bench<'a> {
         let words = self.launcher.setup.command.split_first();
         let (program, arguments) = words.context("the command is empty")?;
         let mut command = self.command(program, case, in_memory(&case.input)?);
-        for word in arguments {
-            command.arg(self.filled(word, case)?);
+        for (index, word) in arguments.iter().enumerate() {
+            let word = self.filled(word, case)?;
+            let is_line = index == 1 && arguments[0] == "-c" && bundle::is_shell(program);
+            let trapped = is_line.then(|| pipes::trapped(&word)).flatten();
+            command.arg(trapped.unwrap_or(word));
         }
         Ok(command)
     }
@@ -233,7 +247,7 @@ impl<'a> Bench<'a> {
             script = script.replace(mark, &format!("\"${variable}\""));
             command.env(variable, path);
         }
-        command.args(["-c", &script]);
+        command.args(["-c", &pipes::trapped(&script).unwrap_or(script)]);
         Ok(command)
     }
 
