@@ -6,8 +6,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use kagero_records::ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger};
+use kagero_transport::clock::{Clock, SystemClock};
 use serde::Serialize;
 
 use super::client::Client;
@@ -34,6 +36,20 @@ struct FixedCost {
 }
 
 impl Bill {
+    /// A cluster that starts no machines has no ledger, and its fixed costs are its whole bill.
+    fn of(
+        ledger: Option<Ledger>,
+        saved: BTreeMap<String, String>,
+        now: Timestamp,
+    ) -> anyhow::Result<Self> {
+        let is_all_fixed = saved.contains_key("fixed-costs") && !saved.contains_key("machines");
+        let ledger = ledger.or_else(|| is_all_fixed.then(|| Ledger::empty(now))).context(
+            "no costs are known yet. With the setting `machines`, they need a minute with a leader. For rented servers, give \
+             their monthly price: kagero up --set fixed-costs=servers=15",
+        )?;
+        Self::new(ledger, saved)
+    }
+
     /// `saved` has the text of the cluster's settings.
     fn new(ledger: Ledger, mut saved: BTreeMap<String, String>) -> anyhow::Result<Self> {
         let now = ledger.until.to_zoned(TimeZone::UTC);
@@ -55,7 +71,11 @@ impl Bill {
     }
 
     fn render(&self) -> String {
-        let mut parts = vec![render(&self.ledger)];
+        let has_machines = !self.ledger.sizes.is_empty() || self.fixed.is_empty();
+        let mut parts = Vec::from_iter(
+            has_machines
+                .then(|| render(&self.ledger) + if self.fixed.is_empty() { "" } else { "\n" }),
+        );
         if !self.fixed.is_empty() {
             let mut items = table(&["ITEM", "A MONTH", "COST"]);
             let (mut so_far, mut month) = (
@@ -77,7 +97,7 @@ impl Bill {
                 ", without the sizes whose price is not known"
             };
             parts.push(format!(
-                "\n{}\n\nin all: {so_far:.2} so far, and {month:.2} for a whole month as it runs now{without}\n",
+                "{}\n\nin all: {so_far:.2} so far, and {month:.2} for a whole month as it runs now{without}\n",
                 items.trim_fmt()
             ));
         }
@@ -107,10 +127,9 @@ pub async fn ledger(client: &Client) -> anyhow::Result<Option<Ledger>> {
 
 /// Gets the ledger, and prints it.
 pub(crate) async fn show(client: &Client, output: OutputFormat) -> anyhow::Result<()> {
-    let ledger = ledger(client).await?.context(
-        "no costs are known yet: they need a cloud that Kagero knows, the setting `machines` on all nodes, and a minute with a leader",
-    )?;
+    let ledger = ledger(client).await?;
     let saved = match crate::saved_settings::read(client).await {
+        Err(error) if error.code() == Some(403) && ledger.is_none() => None,
         Err(error) if error.code() == Some(403) => {
             print_stderr(format_args!(
                 "warning: this shows only the machines: {error}"
@@ -119,7 +138,11 @@ pub(crate) async fn show(client: &Client, output: OutputFormat) -> anyhow::Resul
         }
         saved => saved.context("reading the cluster's prices")?,
     };
-    let bill = Bill::new(ledger, saved.unwrap_or_default())?;
+    let bill = Bill::of(
+        ledger,
+        saved.unwrap_or_default(),
+        SystemClock::new().wall_time(),
+    )?;
     crate::output::print(match output {
         OutputFormat::Json => serde_json::to_string_pretty(&bill)? + "\n",
         OutputFormat::Table => bill.render(),
@@ -209,5 +232,25 @@ mod tests {
             serde_json::json!({"monthly": 0.0, "cost": 0.0})
         );
         assert_eq!(json["evictions"], 21);
+    }
+
+    #[test]
+    fn without_a_cloud_the_fixed_costs_are_the_whole_bill() {
+        let bill = |saved: &[(&str, &str)]| {
+            let saved = saved.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
+            Bill::of(
+                None,
+                saved.collect(),
+                "2026-11-16T00:00:00Z".parse().unwrap(),
+            )
+        };
+        let fixed = ("fixed-costs", "servers=15");
+        let text = bill(&[fixed]).unwrap().render();
+        assert!(text.starts_with("ITEM"), "{text}");
+        assert!(
+            text.contains("in all: 7.50 so far, and 15.00 for"),
+            "{text}"
+        );
+        assert!(bill(&[]).is_err() && bill(&[fixed, ("machines", "spot=3")]).is_err());
     }
 }

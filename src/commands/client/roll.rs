@@ -31,6 +31,7 @@ use crate::client::{Client, ClientError};
 use crate::gate;
 use crate::outcome::Outcome;
 use crate::output::print_stderr;
+use crate::status::LOST_MACHINES;
 use crate::wait::{self, Deadline, TimedOut, Timeout, UNLIMITED, Unmet, Wait, not_yet};
 
 pub use super::retired::RollArgs;
@@ -406,8 +407,7 @@ async fn wait_until_back(
         let (status, nodes) = cluster.describe().await.map_err(Unmet::passing)?;
         if status.cluster_id != cluster.id {
             return Err(Unmet::Failed(anyhow!(
-                "{name} has come back in another cluster ({}, not {}), which does not have your objects; see \
-                 manual/docs/runbooks/lost-machines.md",
+                "{name} has come back in another cluster ({}, not {}), which does not have your objects; see {LOST_MACHINES}",
                 status.cluster_id,
                 cluster.id
             )));

@@ -26,6 +26,7 @@ use kagero_resource::grounds::Ground;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::access::API_ADDRESS_DEFAULT;
 use super::client::{Client, ClientError};
 use super::cluster_choice::{ClusterChoice, is_flag};
 use super::cost;
@@ -54,13 +55,16 @@ pub struct ShowStatus {
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub output: OutputFormat,
-    /// Show this month's cost of the cloud's machines, disks and addresses instead
+    /// Show this month's cost of the machines, disks and addresses instead
     #[arg(long)]
     pub cost: bool,
     /// Show only the problems. Exit with 1 if there is one, or if that cannot be known
     #[arg(long, conflicts_with = "cost")]
     pub check: bool,
 }
+
+/// The runbook for a cluster that has lost most or all of its machines.
+pub const LOST_MACHINES: &str = "manual/docs/runbooks/lost-machines.md";
 
 /// Everything that `kagero status` shows.
 #[derive(Debug, Serialize)]
@@ -133,13 +137,19 @@ impl ShowStatus {
             Err((error, ground)) => (Err(error.into()), ground),
         };
         let overview = result.map_err(|error| {
-            // A node answers with 503 (Service Unavailable) while it knows no leader.
             let client_error = error.downcast_ref::<ClientError>();
+            if let Some(ClientError::Connect { .. } | ClientError::Timeout { .. }) = client_error
+                && client.current_address() != API_ADDRESS_DEFAULT
+            {
+                return anyhow::anyhow!("{error}. If all machines are gone for good, see {LOST_MACHINES}");
+            }
+            // A node answers with 503 (Service Unavailable) while it knows no leader.
             if client_error.and_then(ClientError::code) != Some(503) || ground == Some(Ground::NoCluster) {
                 return error;
             }
             anyhow::anyhow!(
-                "{error}. If this lasts, the majority may be lost: `kagero recover --dry-run` shows which members are missing"
+                "{error}. If this lasts, the majority may be lost: `kagero recover --dry-run` shows which members are missing, and \
+                 {LOST_MACHINES} has the steps"
             )
         });
         let overview = overview.with_context(|| format!("asking {}", client.current_address()))?;

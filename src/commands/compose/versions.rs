@@ -63,6 +63,8 @@ pub struct Version {
     pub previous: Option<u32>,
     /// The services in which it differs from that.
     pub changed: Services,
+    /// What differs in them: see [`objects::differences`].
+    differences: BTreeMap<String, BTreeSet<String>>,
     /// By container.
     pub images: BTreeMap<String, String>,
     /// The Secrets and ConfigMaps that its pods mount.
@@ -299,7 +301,7 @@ pub async fn list(namespace: &Namespace, arguments: &VersionsArgs) -> anyhow::Re
                 json!({"number": backup.number, "time": backup.time, "claims": backup.claims, "missing": missing})
             });
             json!({
-                "version": it.number, "current": is_current(it), "time": it.time, "changed": it.changed,
+                "version": it.number, "current": is_current(it), "time": it.time, "changed": it.changed, "differences": it.differences,
                 "images": it.images, "backups": backups.collect::<Value>(),
             })
         });
@@ -315,7 +317,9 @@ pub async fn list(namespace: &Namespace, arguments: &VersionsArgs) -> anyhow::Re
         };
         let changed = version.changed.iter().map(|service| {
             let image = version.images.get(service);
-            format!("{service}: {}", image.map_or("removed", |it| shortened(it)))
+            let line = format!("{service}: {}", image.map_or("removed", |it| shortened(it)));
+            let words = version.differences.get(service).into_iter().flatten();
+            words.fold(line, |line, word| format!("{line}, {word}"))
         });
         let backups = version.backups.iter().rev();
         let backups = backups.map(|it| it.line(usable));

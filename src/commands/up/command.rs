@@ -93,7 +93,7 @@ async fn carry_out(
     let secret = ClusterSecret::parse(&prepared.secret)?;
     let (cluster, mut record) = (Cluster::new(&secret)?, home.record()?);
     record.machines = entries(&targets);
-    record.is_new |= matches!(phase, Phase::New | Phase::Returning);
+    record.is_new |= matches!(phase, Phase::New | Phase::Copying | Phase::Returning);
     home.save_secret(&prepared.secret)?;
     home.save(&record)?;
 

@@ -1,6 +1,6 @@
 //! `kagero up` and `kagero remove`: make servers a cluster, and change it, through the user's own `ssh`.
 //!
-//! `up` reads all machines (`logins`, `machine`) and, if none has had a cluster, the `store`. It decides (`network`, `plan`),
+//! `up` reads all machines and refuses unfit ones (`logins`, `machine`). If none has had a cluster, it reads the `store`. It decides (`network`, `plan`),
 //! tries the plan on each machine (`checks`), and only then changes them (`change`, `install`, `restore`). Each run decides
 //! from what the machines and the store have, so the next one finishes a run that was cut off, on any computer. The laptop
 //! keeps the secret, the list of machines, and settings for the day on which all of them are empty (`home`).

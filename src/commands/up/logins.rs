@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use kagero_client::addresses::{is_loopback, parse_api};
 use kagero_client::knock::{self, Answer};
 use kagero_client::ssh::{self, Server};
+use kagero_client::status::LOST_MACHINES;
 
 use crate::cluster::{self, Cluster};
 use crate::home::{Entry, Record, host};
@@ -72,7 +73,13 @@ pub async fn connect(
             errors.push(error);
         }
     }
-    all(errors.into_iter().map(Err::<(), _>))?;
+    let is_all_silent = !record.machines.is_empty() && addresses.is_empty();
+    all(errors.into_iter().map(Err::<(), _>)).map_err(|error| match is_all_silent {
+        true => {
+            anyhow!("{error:#}\nIf all machines are lost, {LOST_MACHINES} brings the cluster back")
+        }
+        false => error,
+    })?;
     let mut facts: Vec<_> = connected.iter_mut().map(|it| &mut it.facts).collect();
     network::place(&mut facts, wishes)?;
     let machines = without_doubles(connected)?;

@@ -35,6 +35,8 @@ pub enum Phase {
     New,
     /// The machines have the cluster, even if it does not run now.
     Existing,
+    /// Like `New`, but the cluster starts as a copy of another one, whose backups then fill its volumes.
+    Copying,
     /// The cluster comes back from its store, and does not serve yet. One machine gets `init`.
     Returning,
     /// Its state is back, and its volumes are next.
@@ -65,7 +67,7 @@ impl Phase {
         match self {
             Self::New | Self::Existing => None,
             Self::Returning => Some(Restoring::State),
-            Self::Filling => Some(Restoring::Volumes),
+            Self::Copying | Self::Filling => Some(Restoring::Volumes),
         }
     }
 }

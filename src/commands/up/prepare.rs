@@ -189,6 +189,9 @@ impl Findings<'_> {
         if origin.phase == Phase::New && self.facts.iter().all(|it| it.settings.is_none()) {
             network::add_ranges(&mut origin.settings, &self.facts, self.wishes);
         }
+        if origin.phase == Phase::New && step.settings.contains_key(settings::RESTORE_FROM) {
+            origin.phase = Phase::Copying;
+        }
         Ok(origin)
     }
 

@@ -16,6 +16,8 @@ pub const SECRET_PATH: &str = "/etc/kagero/secret";
 pub const INIT: &str = "init";
 /// The setting with the URL of the store for backups.
 pub const STORE: &str = "snapshots";
+/// Another cluster's store, from which a trial starts.
+pub const RESTORE_FROM: &str = "restore-from";
 pub const VOLUME_INTERVAL: &str = "backup-volumes";
 pub const POD_RANGE: &str = "pod-cidr";
 pub const SERVICE_RANGE: &str = "service-cidr";

@@ -1,5 +1,5 @@
 //! [`PodCleanup`] deletes pods that are bound to a node whose Node object no longer exists. It also removes the Job
-//! tracking finalizer from pods that no longer belong to a Job.
+//! tracking finalizer from pods that no longer belong to a Job. How many finished pods stay is in `ended_pods.rs`.
 //!
 //! The pods are deleted without delay. This is safe because the cache applies the leader's changes in order, so a Node
 //! that is missing from the cache was really deleted. Only a pod with kept last words stays for a while (`lost_pods.rs`).

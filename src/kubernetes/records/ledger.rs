@@ -84,6 +84,15 @@ pub struct Ledger {
 }
 
 impl Ledger {
+    /// The ledger of a cluster without machines in a cloud.
+    pub fn empty(now: Timestamp) -> Self {
+        Self {
+            month: month_of(now),
+            until: now,
+            ..Self::default()
+        }
+    }
+
     /// Reads the ledger from the cache. Returns an empty ledger if the ConfigMap is missing or cannot be parsed.
     pub fn read(cache: &Cache) -> Self {
         read_entry(cache, "month").unwrap_or_default()

@@ -40,7 +40,7 @@ pub use notifying::{Notify, Receivers};
 use prometheus::{IntGaugeVec, Opts, Registry};
 use serde::Serialize;
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use self::notifying::Sender;
 use self::outage_log::OutageLog;
@@ -53,7 +53,7 @@ use crate::machines::DescribeFleet;
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 /// Without any change, only time can make a problem, such as a certificate that ends.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// A list this young is used again for an answer, so that many readers cost no more than one.
+/// Questions cause at most one list in this time, so that many readers cost no more than one.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 /// The time for a question to the leader, with an election. A trial waits 10 s for its receivers.
 const ASK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -123,6 +123,7 @@ struct ShiftState {
 }
 
 struct Round {
+    began: Instant,
     at: Instant,
     revision: u64,
     /// With another one, the secret settings must be sealed anew.
@@ -245,14 +246,21 @@ impl Post {
 
     /// Makes the list anew, unless the last one still holds.
     async fn round(&self, shift: &Shift, is_asked: bool) -> Result<Arc<Judgement>, Status> {
+        let asked = Instant::now();
         let mut state = shift.state.lock().await;
         if let Some(last) = state
             .last
             .as_ref()
             .filter(|last| is_asked && last.at.elapsed() < ANSWER_AGE_MAX)
         {
-            return Ok(last.judgement.clone());
+            // An answer includes what was written before the question, such as a backup that has just ended.
+            let revision = self.deps.cluster_view.read(|state| state.view.revision());
+            if last.began > asked || revision == Some(last.revision) {
+                return Ok(last.judgement.clone());
+            }
+            sleep_until(last.at + ANSWER_AGE_MAX).await;
         }
+        let began = Instant::now();
         let cache = self
             .deps
             .informer
@@ -321,6 +329,7 @@ impl Post {
         }
         shift.sender.follow(&judgement, state.polls.is_complete());
         state.last = Some(Round {
+            began,
             at: Instant::now(),
             revision,
             secret,

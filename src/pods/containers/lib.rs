@@ -74,7 +74,7 @@ pub use inside::copy::from_image as copy_from_image;
 pub use loopback::connect;
 pub use oci::Hook;
 pub use plain::{PlainCommand, PlainProcesses};
-pub use pod_log::{PodLog, rotated_log};
+pub use pod_log::{FILE_BYTES_MAX as LOG_FILE_BYTES_MAX, PodLog, rotated_log};
 pub use sandbox::{Sandbox, SandboxDescription};
 pub use state::{ContainerInfo, Exit, State};
 pub use users::UserError;

@@ -22,8 +22,8 @@ use crate::bundle::{LOG, UPPER};
 use crate::containers::Containers;
 use crate::error::{Context, Error, ignore_absence};
 
-/// At this size a log is rotated. This is the kubelet's `containerLogMaxSize`.
-pub(crate) const FILE_BYTES_MAX: u64 = 10 << 20;
+/// At this size a log is rotated, also by Docker. This is the kubelet's `containerLogMaxSize`.
+pub const FILE_BYTES_MAX: u64 = 10 << 20;
 /// The name of the rotated file of a log that is in the container's directory.
 const ROTATED_LOG: &str = "log.1";
 const PODS_DIR: &str = "pods";

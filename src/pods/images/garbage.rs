@@ -53,7 +53,7 @@ pub enum RemoveError {
     #[error("no such image: {0}")]
     NotFound(String),
     /// Containers still use the image.
-    #[error("the image {name} is in use by {}; remove them first", users.join(", "))]
+    #[error("the image {name} is in use by the containers {}; delete their pods first", users.join(", "))]
     InUse {
         /// The image's name, as the caller gave it.
         name: String,

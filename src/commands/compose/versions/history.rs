@@ -116,7 +116,9 @@ impl<'a> History<'a> {
             let applied = |it: &Value| objects::as_applied(it, &api_version(namespace, it));
             let live = present.live.iter().map(applied).collect::<Vec<_>>();
             let running = objects::combined(&present.recorded, &live, |it| taken.contains(it));
-            let number = history.record(&running, taken, &present.one_offs).await?;
+            let number = history
+                .record((&present.recorded, &running), taken, &present.one_offs)
+                .await?;
             print_stderr(format_args!(
                 "what runs now is recorded as version {number}"
             ));
@@ -205,7 +207,7 @@ impl<'a> History<'a> {
     /// Adds the current version, and deletes what only a displaced one has needed. Returns its number.
     pub async fn record(
         &mut self,
-        objects: &[Value],
+        (earlier, objects): (&[Value], &[Value]),
         changed: Services,
         one_offs: &Services,
     ) -> anyhow::Result<u32> {
@@ -214,6 +216,7 @@ impl<'a> History<'a> {
         let version = Version {
             time: SystemClock::new().wall_time(),
             changed,
+            differences: objects::differences(earlier, objects),
             images: images.collect(),
             files: objects::files(objects),
             parts: self

@@ -1,12 +1,13 @@
 //! The objects of a version. Its files are only named: their names have the hash of their content. This file does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use super::{Keys, Services};
 use crate::json::{
-    claims, entries, is_workload, items, key, kind, name, pod_spec, service, template, text,
+    claims, containers, entries, is_workload, items, key, kind, name, pod_spec, service, template,
+    text,
 };
 use crate::namespace::CLAIM;
 use crate::power;
@@ -90,6 +91,55 @@ pub fn differing(one: &[Value], other: &[Value]) -> Services {
         only.map(str::to_owned).collect()
     };
     &only_in(one, other) | &only_in(other, one)
+}
+
+/// For each service of both, what differs in it apart from its image. The words name no values, which may be secret.
+pub fn differences(old: &[Value], new: &[Value]) -> BTreeMap<String, BTreeSet<String>> {
+    const OF_CONTAINERS: [(&str, &str); 7] = [
+        ("env", "variables"),
+        ("command", "entrypoint"),
+        ("args", "command"),
+        ("ports", "ports"),
+        ("resources", "resources"),
+        ("readinessProbe", "healthcheck"),
+        ("volumeMounts", "files or volumes"),
+    ];
+    const OF_PODS: [(&str, &str); 3] = [
+        ("volumes", "files or volumes"),
+        ("affinity", "machines"),
+        ("nodeSelector", "machines"),
+    ];
+    let (mut found, both) = (
+        BTreeMap::<_, BTreeSet<_>>::new(),
+        &services(old) & &services(new),
+    );
+    let pairs = new.iter().map(|it| (it, find(old, it)));
+    let gone = old.iter().filter(|it| find(new, it).is_none());
+    for (object, other) in pairs.chain(gone.map(|it| (it, None))) {
+        let words = match other {
+            _ if other == Some(object) || !both.contains(service(object)) => continue,
+            Some(other) if is_workload(object) => {
+                let of_containers = OF_CONTAINERS.iter().filter(|(field, _)| {
+                    let own = containers(object).map(|it| &it[field]);
+                    own.ne(containers(other).map(|it| &it[field]))
+                });
+                let of_pods = OF_PODS
+                    .iter()
+                    .filter(|(field, _)| pod_spec(object)[field] != pod_spec(other)[field]);
+                let replicas =
+                    (object["spec"]["replicas"] != other["spec"]["replicas"]).then_some("replicas");
+                of_containers
+                    .chain(of_pods)
+                    .map(|(_, word)| *word)
+                    .chain(replicas)
+                    .collect()
+            }
+            _ => vec![kind(object)],
+        };
+        let all = found.entry(service(object).to_owned()).or_default();
+        all.extend(words.into_iter().map(str::to_owned));
+    }
+    found
 }
 
 /// An object of the cluster as `up` would apply it.
@@ -178,6 +228,26 @@ pub mod tests {
         );
         assert!(files(&version).iter().map(|it| &it.1).eq(["k1", "w2"]));
         assert!(differing(&old, &version).iter().eq(["gone", "web"]));
+    }
+
+    #[test]
+    fn differences_are_named_without_their_values() {
+        let old = [
+            deployment("web", "w1"),
+            deployment("db", "d1"),
+            object("Ingress", "web", "web"),
+        ];
+        let mut new = [
+            deployment("web", "w2"),
+            deployment("db", "d1"),
+            deployment("added", "a1"),
+        ];
+        new[0]["spec"]["template"]["spec"]["containers"] =
+            json!([{"env": [{"name": "A", "value": "secret"}]}]);
+        let mut old = old.to_vec();
+        old[0]["spec"]["template"]["spec"]["containers"] = json!([{}]);
+        let expected = json!({"web": ["Ingress", "files or volumes", "variables"]});
+        assert_eq!(json!(differences(&old, &new)), expected);
     }
 
     #[test]

@@ -109,7 +109,11 @@ impl<'a> Update<'a> {
                 let workloads = namespace.list_kinds(|it| !matches!(it, "Secret" | "ConfigMap"));
                 let now = Present::read(namespace, &workloads.await?).await?;
                 self.history
-                    .record(&self.objects, changed, &now.one_offs)
+                    .record(
+                        (&self.before.recorded, &self.objects),
+                        changed,
+                        &now.one_offs,
+                    )
                     .await
             };
             let number = recorded.await.context(

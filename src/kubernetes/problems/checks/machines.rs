@@ -134,7 +134,7 @@ pub(super) fn away_since(node: &Node) -> Option<Timestamp> {
 
 fn if_gone(node: &Node) -> String {
     format!(
-        "If it is gone for good: {}",
+        "If it is gone for good: `kagero remove --lost MACHINE`, or in a cluster that was installed by hand {}",
         kubectl("delete", &object_of(node))
     )
 }

@@ -11,9 +11,6 @@ use kagero_agent::{CPU_PERIOD_US, ContainerSpec, Mount, MountSource, Propagation
 use super::labels::Identity;
 use crate::native::pod_files;
 
-/// The maximum size of a log file. The engine keeps two files, so a container's log takes at most twice this size.
-const LOG_SIZE_MAX: &str = "10m";
-
 /// The request body for a sandbox's pause container, which holds the pod's network namespace and its published ports.
 /// `scope` is a label value that identifies the cluster and the node.
 pub(super) fn sandbox_body(
@@ -197,7 +194,8 @@ fn labels<M: FromIterator<(String, String)>>(identity: &Identity, scope: &str) -
 }
 
 fn log_config() -> HostConfigLogConfig {
-    let config = [("max-size", LOG_SIZE_MAX), ("max-file", "2")];
+    let size = kagero_containers::LOG_FILE_BYTES_MAX.to_string();
+    let config = [("max-size", size.as_str()), ("max-file", "2")];
     let owned = config.map(|(key, value)| (key.to_owned(), value.to_owned()));
     HostConfigLogConfig {
         typ: Some("json-file".to_owned()),

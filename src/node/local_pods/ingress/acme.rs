@@ -49,7 +49,8 @@ use super::{COMPONENT, Dependencies};
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for one order. ACME servers normally need only seconds.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
-/// A certificate is renewed when the remaining time is less than `lifetime / RENEWAL_DIVISOR`.
+/// A certificate is renewed when the remaining time is less than `lifetime / RENEWAL_DIVISOR`. That time is stored with
+/// the certificate, so a change here affects only later ones.
 const RENEWAL_DIVISOR: i32 = 3;
 /// The annotation with the directory URL of the server that issued a Secret's certificate. Some releases do not write it.
 const SERVER_ANNOTATION: &str = "kagero.dev/acme-server";

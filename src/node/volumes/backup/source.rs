@@ -78,8 +78,9 @@ impl Source {
                 text.clone()
             }
             Self::Silent(node) => format!(
-                "its data is on node {node}, which is not ready. Start that machine. If it is gone for good: `kubectl \
-                 delete node {node}`, and then `kagero backup restore`"
+                "its data is on node {node}, which is not ready. Start that machine. If it is gone for good: `kagero \
+                 remove --lost MACHINE`, or in a cluster that was installed by hand `kubectl delete node {node}`, and then \
+                 `kagero backup restore`"
             ),
             Self::Lost {
                 why,
