@@ -455,6 +455,12 @@ fn the_claim_of_a_solver_never_beats_its_judge() {
         "one of them has the solver's claims",
     );
     // Nobody claims a wrong answer.
+    let fallback = "'[ {} != 2 ] && echo Score = 3 >&2 || echo Score = 0'";
+    project.expect(
+        &format!("run --local --seeds 1-3 --out fallback -- {fallback}"),
+        0,
+        "1 scored 0",
+    );
     let honest = "'[ {} = 2 ] || echo Score = 3; echo Score = $(({} == 2 ? 0 : 3)) >&2'";
     project.expect(
         &format!("run --local --seeds 1-3 --out honest -- {honest}"),

@@ -15,7 +15,7 @@ use ring::digest;
 
 pub use self::collect::inside;
 use self::collect::{Contents, is_executable};
-pub use self::words::is_shell;
+pub use self::words::takes_line;
 use crate::plan::{Plan, short_hex};
 use crate::protocol::Writable;
 

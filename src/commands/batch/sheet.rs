@@ -113,9 +113,8 @@ pub fn silent_judge_warning(sheets: &[Sheet]) -> Option<String> {
         sheets.flat_map(|sheet| {
             sheet
                 .summary
-                .places
-                .iter()
-                .map(move |place| (sheet, *place))
+                .claim_places()
+                .map(move |place| (sheet, place))
         })
     };
     places().find_map(|(sheet, place)| {

@@ -30,8 +30,8 @@ pub struct Summary {
     overruled: Tally,
     superseded: Tally,
     unkept: Tally,
-    /// Where the cases have printed scores.
-    pub places: BTreeSet<Place>,
+    /// Where the cases have printed scores, marks included.
+    places: BTreeSet<Place>,
     /// The cases of each [`Record::claim_place`].
     claims: BTreeMap<Place, Tally>,
 }
@@ -116,11 +116,20 @@ impl Summary {
 
     /// Why the scores in this place do not count: in other cases, an output has spoken that is silent in these.
     pub fn unjudged_in(&self, place: Place) -> Option<String> {
-        let other = self.places.iter().find(|other| place.lacks(**other))?;
+        // A mark alone may come from a fallback, as in `./tester ./solve || echo Score = 0`.
+        let is_witness = |other: &&Place| {
+            self.claims.contains_key(other) || **other == Place::Both || place == Place::Comment
+        };
+        let mut others = self.places.iter().filter(is_witness);
+        let other = others.find(|other| place.lacks(**other))?;
         self.claims.get(&place)?.warning(
             &format!("have a score only {place}, while others have one {other}, so it may be the solver's claim"),
             "Let the judge print `Score = 0` for a wrong answer, name it with --scorer, or match only its line with --score",
         )
+    }
+
+    pub fn claim_places(&self) -> impl Iterator<Item = Place> {
+        self.claims.keys().copied()
     }
 
     pub fn unjudged(&self) -> Option<String> {

@@ -246,7 +246,7 @@ mod tests {
         };
         let fixed = ("fixed-costs", "servers=15");
         let text = bill(&[fixed]).unwrap().render();
-        assert!(text.starts_with("ITEM"), "{text}");
+        assert!(text.trim_start().starts_with("ITEM"), "{text}");
         assert!(
             text.contains("in all: 7.50 so far, and 15.00 for"),
             "{text}"

@@ -73,13 +73,14 @@ pub async fn connect(
             errors.push(error);
         }
     }
-    let is_all_silent = !record.machines.is_empty() && addresses.is_empty();
-    all(errors.into_iter().map(Err::<(), _>)).map_err(|error| match is_all_silent {
-        true => {
-            anyhow!("{error:#}\nIf all machines are lost, {LOST_MACHINES} brings the cluster back")
-        }
-        false => error,
-    })?;
+    let answered = all(errors.into_iter().map(Err::<(), _>));
+    if let Err(error) = &answered
+        && !record.machines.is_empty()
+        && addresses.is_empty()
+    {
+        bail!("{error:#}\nIf all machines are lost, {LOST_MACHINES} brings the cluster back");
+    }
+    answered?;
     let mut facts: Vec<_> = connected.iter_mut().map(|it| &mut it.facts).collect();
     network::place(&mut facts, wishes)?;
     let machines = without_doubles(connected)?;

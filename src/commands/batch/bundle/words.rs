@@ -49,15 +49,18 @@ pub fn is_shell(program: &str) -> bool {
     )
 }
 
+/// Whether the word after these two is a line for the shell, as after `sh -c` or `bash -ec`.
+pub fn takes_line(program: &str, flag: &str) -> bool {
+    is_shell(program) && flag.starts_with('-') && flag.ends_with('c')
+}
+
 impl Words {
     /// Adds a simple command.
     pub fn add_command(&mut self, words: &[String]) {
         let mut expects_program = true;
         for (index, word) in words.iter().enumerate() {
             if let [.., shell, flag] = &words[..index]
-                && is_shell(shell)
-                && flag.starts_with('-')
-                && flag.ends_with('c')
+                && takes_line(shell, flag)
             {
                 self.add_script(word);
             } else if !expects_program

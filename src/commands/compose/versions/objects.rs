@@ -121,25 +121,50 @@ pub fn differences(old: &[Value], new: &[Value]) -> BTreeMap<String, BTreeSet<St
             Some(other) if is_workload(object) => {
                 let of_containers = OF_CONTAINERS.iter().filter(|(field, _)| {
                     let own = containers(object).map(|it| &it[field]);
-                    own.ne(containers(other).map(|it| &it[field]))
+                    own.zip(containers(other))
+                        .any(|(own, it)| disagree(own, &it[field]))
                 });
-                let of_pods = OF_PODS
-                    .iter()
-                    .filter(|(field, _)| pod_spec(object)[field] != pod_spec(other)[field]);
-                let replicas =
-                    (object["spec"]["replicas"] != other["spec"]["replicas"]).then_some("replicas");
+                let of_pods = OF_PODS.iter().filter(|(field, _)| {
+                    disagree(&pod_spec(object)[field], &pod_spec(other)[field])
+                });
+                let replicas = disagree(&object["spec"]["replicas"], &other["spec"]["replicas"])
+                    .then_some("replicas");
                 of_containers
                     .chain(of_pods)
                     .map(|(_, word)| *word)
                     .chain(replicas)
                     .collect()
             }
+            Some(other) if !disagree(object, other) => continue,
             _ => vec![kind(object)],
         };
         let all = found.entry(service(object).to_owned()).or_default();
         all.extend(words.into_iter().map(str::to_owned));
     }
     found
+}
+
+/// A field that only one of two objects has does not count: a version that was taken from the cluster has its defaults.
+fn disagree(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Object(one), Value::Object(other)) => {
+            let mut shared = one
+                .iter()
+                .filter_map(|(key, it)| Some((it, other.get(key)?)));
+            shared.any(|(one, other)| disagree(one, other))
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() != other.len()
+                || one
+                    .iter()
+                    .zip(other)
+                    .any(|(one, other)| disagree(one, other))
+        }
+        (Value::Null, Value::Object(fields)) | (Value::Object(fields), Value::Null) => {
+            !fields.is_empty()
+        }
+        _ => one != other,
+    }
 }
 
 /// An object of the cluster as `up` would apply it.
@@ -246,7 +271,8 @@ pub mod tests {
             json!([{"env": [{"name": "A", "value": "secret"}]}]);
         let mut old = old.to_vec();
         old[0]["spec"]["template"]["spec"]["containers"] = json!([{}]);
-        let expected = json!({"web": ["Ingress", "files or volumes", "variables"]});
+        old[1]["spec"]["template"]["spec"]["volumes"][0]["secret"]["defaultMode"] = 420.into();
+        let expected = json!({"db": [], "web": ["Ingress", "files or volumes", "variables"]});
         assert_eq!(json!(differences(&old, &new)), expected);
     }
 

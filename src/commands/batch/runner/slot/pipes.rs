@@ -3,6 +3,7 @@
 //! The shell reports only a pipeline's last exit code. Not every `sh` has `pipefail`, and that option also fails a writer
 //! whose reader has had enough. So each such command gets a trap, which notes its exit code in a file.
 
+use std::mem::take;
 use std::ops::Range;
 use std::path::Path;
 use std::{fs, io};
@@ -11,26 +12,54 @@ use std::{fs, io};
 pub const VARIABLE: &str = "KAGERO_PIPE_CODES";
 /// The exit code after SIGPIPE.
 const READER_LEFT: i32 = 141;
-/// With exit code 1, these say that nothing matched or that files differ.
-const ONE_IS_AN_ANSWER: [&str; 5] = ["grep", "egrep", "fgrep", "diff", "cmp"];
+/// Exit codes that are no failure: nothing has matched, files differ, or the time is up.
+const ANSWERS: [(&str, i32); 6] = [
+    ("grep", 1),
+    ("egrep", 1),
+    ("fgrep", 1),
+    ("diff", 1),
+    ("cmp", 1),
+    ("timeout", 124),
+];
+/// Each stands before those with which it begins.
+const OPERATORS: [&str; 21] = [
+    "\\\n", "<<<", "<<", ">&", "<&", "&>", ">|", "|&", "&&", "||", ";;", "|", "&", ";", "(", ")",
+    "<", ">", " ", "\t", "\n",
+];
 
 /// The line with the traps, or `None` if it has no pipeline.
 pub fn trapped(line: &str) -> Option<String> {
-    let mut insertions = Vec::new();
+    let mut edits = Vec::new();
     for writer in writers(line) {
-        let program = line[writer.clone()].split_whitespace().next()?;
-        let answer = i32::from(ONE_IS_AN_ANSWER.contains(&program));
-        let trap = format!(
-            r#"{{ trap 'code=$?; case $code in 0|{answer}|{READER_LEFT}) ;; *) echo $code >>"${VARIABLE}";; esac' EXIT; "#
-        );
-        insertions.extend([(writer.start, trap), (writer.end, "; } ".to_owned())]);
+        let command = &line[writer.clone()];
+        // In a pipeline, `exec` only saves the process that has the traps.
+        let exec = if command.starts_with("exec ") { 5 } else { 0 };
+        let start = writer.start..writer.start + exec;
+        edits.push((start, format!("{{ {}; ", traps(&command[exec..]))));
+        edits.push((writer.end..writer.end, "; } ".to_owned()));
     }
-    insertions.sort_by_key(|(at, _)| *at);
-    let mut text = (!insertions.is_empty()).then(|| line.to_owned())?;
-    for (at, insertion) in insertions.iter().rev() {
-        text.insert_str(*at, insertion);
+    edits.sort_by_key(|(range, _)| range.start);
+    let mut text = (!edits.is_empty()).then(|| line.to_owned())?;
+    for (range, replacement) in edits.into_iter().rev() {
+        text.replace_range(range, &replacement);
     }
     Some(text)
+}
+
+/// What stands before a command. It leaves `$?` as it was.
+fn traps(command: &str) -> String {
+    let program = command.split_whitespace().find(|word| !word.contains('='));
+    let program = program.and_then(|path| path.rsplit('/').next());
+    let answer = ANSWERS.iter().find(|(name, _)| Some(*name) == program);
+    let answer = answer.map_or(0, |(_, code)| *code);
+    [
+        "kagero_code=$?".to_owned(),
+        // SIGPIPE may hit the shell while it reports a crash, as in `./solve 2>&1 | ./judge`.
+        format!("trap 'exit $(($? > 128 ? $? : {READER_LEFT}))' PIPE"),
+        format!(r#"trap 'kagero_code=$?; case $kagero_code in 0|{answer}|{READER_LEFT}) ;; *) echo $kagero_code >>"${VARIABLE}";; esac' EXIT"#),
+        "[ $kagero_code = 0 ] || (exit $kagero_code) && :".to_owned(),
+    ]
+    .join("; ")
 }
 
 /// The first exit code that the traps have noted. Removes the file.
@@ -48,45 +77,78 @@ pub fn take_failure(file: &Path) -> io::Result<Option<i32>> {
 struct List {
     /// Where the present command began. `None` before its first word.
     command: Option<usize>,
-    is_case: bool,
-    /// Whether a pattern of `case` is being read, in which `|` and `)` mean something else.
-    is_in_pattern: bool,
+    part: Part,
 }
 
-/// The commands whose output a `|` takes. The shell ignores the exit codes of `$(…)` in most places, so those are not searched.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Part {
+    #[default]
+    Commands,
+    /// Between `for` and `do`.
+    LoopHead,
+    /// Before a `)` of `case`, where `|` and `)` mean something else.
+    Pattern,
+}
+
+/// Whether the text begins with a token whose syntax this file does not know. Most of these only bash has.
+fn is_unknown(text: &str, token: &str) -> bool {
+    let after = &text[token.len()..];
+    let is_word = !OPERATORS.contains(&token);
+    ["[[", "((", ";&", ";;&"]
+        .iter()
+        .any(|it| text.starts_with(it))
+        || token == "function"
+        || is_word && after.starts_with('(') && !after.starts_with("()")
+        || token.contains("$'") && token.contains("\\'")
+        || token.contains("$(") && token.contains("case ")
+}
+
+/// The commands whose output a `|` takes, up to the first unknown syntax or here-document. The shell ignores the exit
+/// codes of `$(…)` in most places, so those are not searched.
 fn writers(line: &str) -> Vec<Range<usize>> {
     let (mut found, mut outer, mut list) = (Vec::new(), Vec::new(), List::default());
-    let mut at = 0;
-    while at < line.len() {
+    let (mut at, mut has_document, mut follows_compound) = (0, false, false);
+    // Such a line checks its pipelines itself.
+    while at < line.len() && !line.contains("PIPESTATUS") {
         let (start, token) = (at, token(&line[at..]));
         at += token.len();
-        let is_first = list.command.is_none();
-        match token {
-            // The text of a here-document is no shell syntax.
-            "<<" => break,
-            " " | "\t" | "\\\n" => {}
-            _ if token.starts_with('#') => {}
-            "esac" if list.is_in_pattern => list = outer.pop().unwrap_or_default(),
-            _ if list.is_in_pattern => list.is_in_pattern = token != ")",
-            ";;" => (list.command, list.is_in_pattern) = (None, list.is_case),
-            "|" | "|&" => found.extend(list.command.take().map(|command| command..start)),
-            ";" | "&" | "&&" | "||" | "\n" => list.command = None,
-            "then" | "elif" | "else" | "do" | "!" if is_first => {}
-            ")" => {
-                list = outer.pop().unwrap_or_default();
+        if [" ", "\t", "\\\n"].contains(&token) || token.starts_with('#') {
+            continue;
+        }
+        if is_unknown(&line[start..], token) || has_document && token == "\n" {
+            break;
+        }
+        has_document |= token == "<<";
+        let may_be_keyword = take(&mut follows_compound) || list.command.is_none();
+        let closes = match list.part {
+            Part::Pattern => token == "esac",
+            _ => token == ")" || may_be_keyword && ["fi", "done", "esac", "}"].contains(&token),
+        };
+        match (list.part, token) {
+            _ if closes => {
+                (list, follows_compound) = (outer.pop().unwrap_or_default(), true);
                 // A function's body follows its `()` as a command of its own.
                 if line[..start].trim_end().ends_with('(') {
                     list.command = None;
                 }
             }
-            "fi" | "done" | "esac" | "}" if is_first => list = outer.pop().unwrap_or_default(),
+            (Part::Pattern, ")") | (Part::LoopHead, "do") => list = List::default(),
+            (Part::Pattern | Part::LoopHead, _) => {}
+            (_, ";;") => (list.command, list.part) = (None, Part::Pattern),
+            (_, "|" | "|&") => found.extend(list.command.take().map(|command| command..start)),
+            (_, ";" | "&" | "&&" | "||" | "\n") => list.command = None,
+            (_, "then" | "elif" | "else" | "do" | "!") if may_be_keyword => list.command = None,
             _ => {
                 list.command.get_or_insert(start);
-                let opens = ["if", "while", "until", "for", "case", "{"].contains(&token);
-                if token == "(" || is_first && opens {
-                    outer.push(std::mem::take(&mut list));
-                    (list.is_case, list.is_in_pattern) = (token == "case", token == "case");
-                }
+                let part = match token {
+                    "(" => Part::Commands,
+                    "if" | "while" | "until" | "{" if may_be_keyword => Part::Commands,
+                    "for" if may_be_keyword => Part::LoopHead,
+                    "case" if may_be_keyword => Part::Pattern,
+                    _ => continue,
+                };
+                outer.push(take(&mut list));
+                list.part = part;
             }
         }
     }
@@ -95,10 +157,6 @@ fn writers(line: &str) -> Vec<Range<usize>> {
 
 /// The operator, blank, comment or word with which the text begins.
 fn token(text: &str) -> &str {
-    const OPERATORS: [&str; 19] = [
-        "\\\n", "<<", ">&", "<&", ">|", "|&", "&&", "||", ";;", "|", "&", ";", "(", ")", "<", ">",
-        " ", "\t", "\n",
-    ];
     if text.starts_with('#') {
         return text.lines().next().unwrap_or(text);
     }
@@ -144,6 +202,18 @@ mod tests {
         for (line, expected) in [
             ("echo é|cat", None),
             ("yes | head -1", None),
+            ("set -e; false && :; echo $? | cat", None),
+            ("echo a | LC_ALL=C /bin/grep b | wc -l", None),
+            ("timeout 0.1 sleep 9 | cat", None),
+            ("exec false | cat", Some(1)),
+            ("set -- a; for i do exit 9 | cat; done", Some(9)),
+            ("if true; then { exit 9; } fi | cat", Some(9)),
+            ("cat <<END | false | cat\na | b\nEND", Some(1)),
+            (
+                "false | cat; echo $(case a in a|b) echo;; c|d) ;; esac)",
+                Some(1),
+            ),
+            ("while :; do echo a; done | head -1", None),
             ("echo a | grep b | wc -l", None),
             ("{ false || true; } | cat", None),
             ("echo a | false", None),
@@ -175,6 +245,21 @@ mod tests {
                 assert_eq!(take_failure(&file).unwrap(), expected, "{shell}: {line}");
             }
         }
-        assert_eq!(trapped("a || b '|' >| c"), None);
+        for line in [
+            "a || b '|' >| c",
+            "[[ a =~ ^(a|b)$ ]]",
+            "(( x = 1 | 2 ))",
+            "function f { a | b; }",
+            r"echo $'it\'s | x'",
+            "case a in a) ;& b|c) ;; esac",
+            "ls @(a|b)",
+            "a | b; echo $PIPESTATUS",
+        ] {
+            assert_eq!(trapped(line), None, "{line}");
+        }
+        for writer in ["a &>/dev/stdout ", "a <<<3 "] {
+            let whole = 0..writer.len();
+            assert_eq!(writers(&format!("{writer}| b")), [whole]);
+        }
     }
 }

@@ -198,7 +198,7 @@ impl<'a> Bench<'a> {
         let mut command = self.command(program, case, in_memory(&case.input)?);
         for (index, word) in arguments.iter().enumerate() {
             let word = self.filled(word, case)?;
-            let is_line = index == 1 && arguments[0] == "-c" && bundle::is_shell(program);
+            let is_line = index == 1 && bundle::takes_line(program, &arguments[0]);
             let trapped = is_line.then(|| pipes::trapped(&word)).flatten();
             command.arg(trapped.unwrap_or(word));
         }
