@@ -8,6 +8,10 @@
 )]
 
 #[rustfmt::skip]
+mod v0_2_0;
+#[rustfmt::skip]
+mod v0_3_0;
+#[rustfmt::skip]
 mod v51897ac5;
 #[rustfmt::skip]
 mod v617c2f7c;
