@@ -263,24 +263,24 @@ use kagero_client::roll::{RollArgs};
 use kagero_client::rotate::{Keyring, RotateArgs};
 use kagero_client::seal::{SealArgs};
 use kagero_client::status::{StatusArgs};
-use kagero_cluster::raft::peer::keeping::{GetWarning, GetWholeLog, Receipt, WholeLog};
 use kagero_compose::{ComposeArgs};
+use kagero_epochs::recovery::{Dependencies as kagero_epochs_recovery_Dependencies};
 use kagero_image_format::{Digest, DigestError, ImageConfig, ImageError, Package, Platform};
 use kagero_images::{Blobs, CollectionReport, Credentials as kagero_images_Credentials, CredentialsError, Image, ImageId, ImageStore, Limits as kagero_images_Limits, Options as kagero_images_Options, Progress, RemoveError as kagero_images_RemoveError, StoreError, Timeouts as kagero_images_Timeouts};
 use kagero_ingress::{Observer};
-use kagero_keeping::recovery::{Dependencies as kagero_keeping_recovery_Dependencies};
 use kagero_leader::informer::{GetCache};
 use kagero_leader::machines::{DescribeFleet};
-use kagero_machine::worker::agent::halt::{GetUnfinishedHalt, HaltPods};
-use kagero_machine::worker::agent::space::{MeasureSpace};
-use kagero_machine::worker::agent::storage::{ReportDrivers};
-use kagero_machine::worker::session::{SessionSlowed};
-use kagero_machine::worker::session::notices::{GetCloudDeadline, Shutdown};
+use kagero_local_pods::worker::agent::halt::{GetUnfinishedHalt, HaltPods};
+use kagero_local_pods::worker::agent::space::{MeasureSpace};
+use kagero_local_pods::worker::agent::storage::{ReportDrivers};
+use kagero_local_pods::worker::session::{SessionSlowed};
+use kagero_local_pods::worker::session::notices::{GetCloudDeadline, Shutdown};
 use kagero_pod_network::{AttachError, DnsEndpoint, DnsPort, DnsRecords, DnsService, Endpoint, IpFamily, KernelError, NameSource, NameUpdate, OpenError, OwnNames, PeerRanges, PublicKey as kagero_pod_network_PublicKey, PublishError, Range as kagero_pod_network_Range, RangeError, Ranges, Restrictions, RouteOptions, ServiceName, Sources, Transport, Upstream, WireGuardKey, ZoneError};
 use kagero_pod_network::moving::{Subnet, SubnetError};
 use kagero_problems::{Fleet as kagero_problems_Fleet};
 use kagero_protocol::inquiry::{InquiryError};
 use kagero_records::vitals::{VolumeSpace};
+use kagero_replica::raft::peer::durability::{GetWarning, GetWholeLog, Receipt, WholeLog};
 use kagero_tenant::{Program as kagero_tenant_Program, TenantArgs};
 use kagero_trust::{ChainAndKey, ClusterSecret, JoinRequest, JoinToken, PodKey, PublicKey as kagero_trust_PublicKey, SecretError, TokenError, TokenKeys, TokenScope, WorkerCertificate};
 use kagero_ui::{UiArgs};
@@ -1606,7 +1606,7 @@ fn Mailbox__open<A>() -> (Addr<A>, Mailbox<A>) where A: Actor<Context = actix_Co
 fn Mailbox__start<A>(a0: Mailbox<A>, a1: A) -> Addr<A> where A: Actor<Context = actix_Context<A>> { <Mailbox<A>>::start(a0, a1) }
 fn Mailbox__Traits<A>() where A: Actor { fn has<A>() where Mailbox<A>: Send + Sync + Unpin, A: Actor {} has::<A>(); }
 fn ClusterMetrics__Fields(v: ClusterMetrics) { let _: IntGaugeVec = v.pods; let _: IntGaugeVec = v.nodes; let _: GaugeVec = v.cpu; let _: IntGaugeVec = v.memory; let _: IntGaugeVec = v.clock_offsets; let _: Arc<watch_Sender<ClusterUsage>> = v.usage; }
-fn ClusterMetrics__Literal(v: ClusterMetrics) { let _: ClusterMetrics = ClusterMetrics { pods: any(), nodes: any(), cpu: any(), memory: any(), clock_offsets: any(), usage: any() }; }
+#[cfg(no_exceptions)] fn ClusterMetrics__Literal(v: ClusterMetrics) { let _: ClusterMetrics = ClusterMetrics { pods: any(), nodes: any(), cpu: any(), memory: any(), clock_offsets: any(), usage: any() }; }
 fn ClusterMetrics__new(a0: &prometheus_Registry) -> prometheus_Result<ClusterMetrics> { <ClusterMetrics>::new(a0) }
 fn ClusterMetrics__usage(a0: &ClusterMetrics) -> watch_Receiver<ClusterUsage> { <ClusterMetrics>::usage(a0) }
 fn ClusterMetrics__Traits() { fn has<U: ?Sized + Clone + Send + Sync + Unpin>() {} has::<ClusterMetrics>(); }
@@ -1630,11 +1630,11 @@ fn PolicyEnforcer__Traits() { fn has<U: ?Sized + Unpin>() {} has::<PolicyEnforce
 fn actors_recovery_Dependencies__Fields(v: actors_recovery_Dependencies) { let _: PeerId = v.id; let _: Contact = v.contact; let _: Vec<String> = v.seeds; let _: Addr<RaftPeer> = v.peer; let _: Addr<LeaderSession> = v.leader_session; let _: Addr<Joiner> = v.joiner; let _: Addr<RpcClient> = v.rpc_client; let _: Option<ArchiveOwner> = v.archive_owner; let _: watch_Receiver<Option<ClusterView>> = v.cluster_view; let _: Rc<dyn Clock> = v.clock; let _: Entropy = v.entropy; let _: Rc<dyn Cloud> = v.cloud; let _: bool = v.unattended; }
 fn actors_recovery_Dependencies__Literal(v: actors_recovery_Dependencies) { let _: actors_recovery_Dependencies = actors_recovery_Dependencies { id: any(), contact: any(), seeds: any(), peer: any(), leader_session: any(), joiner: any(), rpc_client: any(), archive_owner: any(), cluster_view: any(), clock: any(), entropy: any(), cloud: any(), unattended: any() }; }
 fn actors_recovery_Dependencies__Traits() { fn has<U: ?Sized + Clone + Unpin>() {} has::<actors_recovery_Dependencies>(); }
-fn actors_recovery_Dependencies__Traits1() { fn has<U: ?Sized + From<actors_recovery_Dependencies>>() {} has::<kagero_keeping_recovery_Dependencies>(); }
+fn actors_recovery_Dependencies__Traits1() { fn has<U: ?Sized + From<actors_recovery_Dependencies>>() {} has::<kagero_epochs_recovery_Dependencies>(); }
 fn GetRecoveryReport__Literal(v: GetRecoveryReport) { let _: GetRecoveryReport = GetRecoveryReport; }
 fn GetRecoveryReport__Traits() { fn has<U: ?Sized + actix_Message<Result = result_Result<RecoveryReport, resource_Status>> + Send + Sync + Unpin>() {} has::<GetRecoveryReport>(); }
 fn GetRecoveryReport__Traits1() { fn has<U: ?Sized + Handler<GetRecoveryReport>>() {} has::<RecoveryCoordinator>(); }
-fn RecoveryCoordinator__new(a0: impl Into<kagero_keeping_recovery_Dependencies>) -> RecoveryCoordinator { <RecoveryCoordinator>::new(a0) }
+fn RecoveryCoordinator__new(a0: impl Into<kagero_epochs_recovery_Dependencies>) -> RecoveryCoordinator { <RecoveryCoordinator>::new(a0) }
 fn RecoveryCoordinator__Traits() { fn has<U: ?Sized + Actor<Context = actix_Context<RecoveryCoordinator>> + Handler<Recover> + Unpin>() {} has::<RecoveryCoordinator>(); }
 fn BlobStream__Alias(v: BlobStream) { let _: LocalBoxStream<'static, result_Result<Bytes, resource_Status>> = v; }
 fn actors_registry_MANIFEST_BYTES_MAX() { let _: *const usize = const { &kagero::actors::registry::MANIFEST_BYTES_MAX }; }
@@ -4599,9 +4599,9 @@ fn Observer__on_response<This>(a0: &This, a1: u16, a2: Duration) where This: Obs
 fn Observer__Impl() { struct Own<T>(T); impl<This> Observer for Own<(This,)> where Self: Debug + Send + Sync { fn on_response(self: &Self, _: u16, _: Duration) { any() } } }
 fn Observer__Dyn(_: &dyn Observer) {}
 fn Observer__Supertraits<This: Observer>() { fn has<U: Debug + Send + Sync>() {} has::<This>(); }
-fn kagero_keeping_recovery_Dependencies__Fields(v: kagero_keeping_recovery_Dependencies) { let _: PeerId = v.id; let _: Contact = v.contact; let _: Vec<String> = v.seeds; let _: Addr<RaftPeer> = v.peer; let _: Recipient<GetCurrentLeader> = v.leader_session; let _: Addr<Joiner> = v.joiner; let _: Addr<RpcClient> = v.rpc_client; let _: Option<ArchiveOwner> = v.archive_owner; let _: watch_Receiver<Option<ClusterView>> = v.cluster_view; let _: Rc<dyn Clock> = v.clock; let _: Entropy = v.entropy; let _: Rc<dyn Cloud> = v.cloud; let _: bool = v.unattended; }
-fn kagero_keeping_recovery_Dependencies__Literal(v: kagero_keeping_recovery_Dependencies) { let _: kagero_keeping_recovery_Dependencies = kagero_keeping_recovery_Dependencies { id: any(), contact: any(), seeds: any(), peer: any(), leader_session: any(), joiner: any(), rpc_client: any(), archive_owner: any(), cluster_view: any(), clock: any(), entropy: any(), cloud: any(), unattended: any() }; }
-fn kagero_keeping_recovery_Dependencies__Traits() { fn has<U: ?Sized + Clone + Unpin>() {} has::<kagero_keeping_recovery_Dependencies>(); }
+fn kagero_epochs_recovery_Dependencies__Fields(v: kagero_epochs_recovery_Dependencies) { let _: PeerId = v.id; let _: Contact = v.contact; let _: Vec<String> = v.seeds; let _: Addr<RaftPeer> = v.peer; let _: Recipient<GetCurrentLeader> = v.leader_session; let _: Addr<Joiner> = v.joiner; let _: Addr<RpcClient> = v.rpc_client; let _: Option<ArchiveOwner> = v.archive_owner; let _: watch_Receiver<Option<ClusterView>> = v.cluster_view; let _: Rc<dyn Clock> = v.clock; let _: Entropy = v.entropy; let _: Rc<dyn Cloud> = v.cloud; let _: bool = v.unattended; }
+fn kagero_epochs_recovery_Dependencies__Literal(v: kagero_epochs_recovery_Dependencies) { let _: kagero_epochs_recovery_Dependencies = kagero_epochs_recovery_Dependencies { id: any(), contact: any(), seeds: any(), peer: any(), leader_session: any(), joiner: any(), rpc_client: any(), archive_owner: any(), cluster_view: any(), clock: any(), entropy: any(), cloud: any(), unattended: any() }; }
+fn kagero_epochs_recovery_Dependencies__Traits() { fn has<U: ?Sized + Clone + Unpin>() {} has::<kagero_epochs_recovery_Dependencies>(); }
 fn Blobs__Fields(v: Blobs) { let _: PathBuf = v.0; }
 fn Blobs__Literal(v: Blobs) { let _: Blobs = Blobs(any()); }
 fn Blobs__read(a0: &Blobs, a1: &Digest, a2: u64, a3: u64) -> io_Result<(u64, Vec<u8>)> { <Blobs>::read(a0, a1, a2, a3) }
@@ -4830,7 +4830,7 @@ fn Subnet__of(a0: IpAddr, a1: IpAddr) -> result_Result<Subnet, SubnetError> { <S
 fn Subnet__usable(a0: &Subnet) -> (IpAddr, IpAddr) { <Subnet>::usable(a0) }
 fn Subnet__Traits() { fn has<U: ?Sized + Clone + Eq + PartialEq + Debug + Send + Sync + Unpin>() {} has::<Subnet>(); }
 fn Folder__Fields(v: Folder) { let _: String = v.path; let _: String = v.commit; let _: String = v.time; let _: usize = v.objects; let _: String = v.problem; let _: bool = v.rendering; let _: bool = v.was_sound; }
-fn Folder__Literal(v: Folder) { let _: Folder = Folder { path: any(), commit: any(), time: any(), objects: any(), problem: any(), rendering: any(), was_sound: any() }; }
+#[cfg(no_exceptions)] fn Folder__Literal(v: Folder) { let _: Folder = Folder { path: any(), commit: any(), time: any(), objects: any(), problem: any(), rendering: any(), was_sound: any() }; }
 fn Folder__Traits() { fn has<U: ?Sized + Serialize + Clone + Eq + PartialEq + Default + Debug + Send + Sync + Unpin>() {} has::<Folder>(); }
 fn Folder__Traits1<'de>() where Folder: Default { fn has<'de>() where Folder: Deserialize<'de>, Folder: Default {} has(); }
 fn Images__Fields(v: Images) { let _: String = v.kustomize; let _: String = v.helm; }

@@ -275,7 +275,7 @@ use kagero_interfaces::volumes::{Reach, RuntimeFolders};
 use kagero_leader::informer::{GetCache};
 use kagero_leader::machines::{DescribeFleet};
 use kagero_local_pods::worker::agent::halt::{GetUnfinishedHalt, HaltPods};
-use kagero_local_pods::worker::agent::space::{MeasureSpace};
+use kagero_local_pods::worker::agent::space::{DescribeSpace, MeasureSpace};
 use kagero_local_pods::worker::agent::storage::{AvoidFolders, ReportDrivers};
 use kagero_local_pods::worker::node_report::{Space};
 use kagero_local_pods::worker::session::{SessionSlowed};
@@ -3824,7 +3824,7 @@ fn NodeAgent__with_machine(a0: NodeAgent, a1: Rc<dyn machine_Machine>) -> NodeAg
 fn NodeAgent__with_reporter(a0: NodeAgent, a1: node_report_Reporter) -> NodeAgent { <NodeAgent>::with_reporter(a0, a1) }
 fn NodeAgent__with_cloud(a0: NodeAgent, a1: Rc<dyn Cloud>) -> NodeAgent { <NodeAgent>::with_cloud(a0, a1) }
 fn NodeAgent__with_probes(a0: NodeAgent, a1: Rc<dyn Prober>, a2: Recipient<WritePodEvents>) -> NodeAgent { <NodeAgent>::with_probes(a0, a1, a2) }
-fn NodeAgent__Traits() { fn has<U: ?Sized + Actor<Context = actix_Context<NodeAgent>> + Handler<AssignPods> + Handler<DescribeNode> + Handler<LeasePods> + Handler<ReadLog> + Handler<ConnectStream> + Handler<ServicesChanged> + Handler<UsePullPort> + Handler<GetUnfinishedHalt> + Handler<HaltPods> + Handler<MeasureSpace> + Handler<AvoidFolders> + Handler<ReportDrivers> + Unpin>() {} has::<NodeAgent>(); }
+fn NodeAgent__Traits() { fn has<U: ?Sized + Actor<Context = actix_Context<NodeAgent>> + Handler<AssignPods> + Handler<DescribeNode> + Handler<LeasePods> + Handler<ReadLog> + Handler<ConnectStream> + Handler<ServicesChanged> + Handler<UsePullPort> + Handler<GetUnfinishedHalt> + Handler<HaltPods> + Handler<DescribeSpace> + Handler<MeasureSpace> + Handler<AvoidFolders> + Handler<ReportDrivers> + Unpin>() {} has::<NodeAgent>(); }
 fn ServicesChanged__Fields(v: ServicesChanged) { let _: ServiceLinks = v.0; }
 fn ServicesChanged__Literal(v: ServicesChanged) { let _: ServicesChanged = ServicesChanged(any()); }
 fn ServicesChanged__Traits() { fn has<U: ?Sized + actix_Message<Result = ()> + Send + Sync + Unpin>() {} has::<ServicesChanged>(); }
@@ -4746,7 +4746,7 @@ fn Keyring__Dyn(_: &dyn Keyring) {}
 fn Keyring__Supertraits<This: Keyring>() { fn has<U: Display>() {} has::<This>(); }
 fn Endpoint__Alias(v: Endpoint) { let _: (IpAddr, u16) = v; }
 fn Restrictions__Alias(v: Restrictions) { let _: BTreeMap<data_plane_Binding, Sources> = v; }
-fn NameUpdate__Variants(v: NameUpdate) { [v, NameUpdate::Endpoints(any::<ServiceName>(), any::<Vec<DnsEndpoint>>()), NameUpdate::Node(any::<String>(), any::<Vec<IpAddr>>()), NameUpdate::Own(any::<Option<Arc<dyn OwnNames>>>()), NameUpdate::Aliases(any::<ServiceName>(), any::<Vec<(String, AliasRank)>>()), NameUpdate::ResolvesTo(any::<ServiceName>(), any::<Option<String>>())]; }
+fn NameUpdate__Variants(v: NameUpdate) { [v, NameUpdate::Endpoints(any::<ServiceName>(), any::<Vec<DnsEndpoint>>()), NameUpdate::Node(any::<String>(), any::<Vec<IpAddr>>()), NameUpdate::Own(any::<Option<Arc<dyn OwnNames>>>()), NameUpdate::Aliases(any::<ServiceName>(), any::<i64>(), any::<Vec<String>>()), NameUpdate::RankedAliases(any::<ServiceName>(), any::<Vec<(String, AliasRank)>>()), NameUpdate::ResolvesTo(any::<ServiceName>(), any::<Option<String>>())]; }
 fn NameUpdate__Traits() { fn has<U: ?Sized + Clone + Debug + Send + Sync + Unpin>() {} has::<NameUpdate>(); }
 fn DnsRecords__new(a0: &str) -> result_Result<DnsRecords, ZoneError> { <DnsRecords>::new(a0) }
 fn DnsRecords__set(a0: &mut DnsRecords, a1: &ServiceName, a2: Option<DnsService>) { <DnsRecords>::set(a0, a1, a2) }
@@ -4887,8 +4887,10 @@ fn HaltPods__Literal(v: HaltPods) { let _: HaltPods = HaltPods(any()); }
 fn HaltPods__Traits() { fn has<U: ?Sized + actix_Message<Result = ()> + Send + Sync + Unpin>() {} has::<HaltPods>(); }
 fn GetUnfinishedHalt__Literal(v: GetUnfinishedHalt) { let _: GetUnfinishedHalt = GetUnfinishedHalt; }
 fn GetUnfinishedHalt__Traits() { fn has<U: ?Sized + actix_Message<Result = Option<Duration>> + Send + Sync + Unpin>() {} has::<GetUnfinishedHalt>(); }
+fn DescribeSpace__Literal(v: DescribeSpace) { let _: DescribeSpace = DescribeSpace; }
+fn DescribeSpace__Traits() { fn has<U: ?Sized + actix_Message<Result = Space> + Send + Sync + Unpin>() {} has::<DescribeSpace>(); }
 fn MeasureSpace__Literal(v: MeasureSpace) { let _: MeasureSpace = MeasureSpace; }
-fn MeasureSpace__Traits() { fn has<U: ?Sized + actix_Message<Result = Space> + Send + Sync + Unpin>() {} has::<MeasureSpace>(); }
+fn MeasureSpace__Traits() { fn has<U: ?Sized + actix_Message<Result = (Option<Supply>, Vec<VolumeSpace>)> + Send + Sync + Unpin>() {} has::<MeasureSpace>(); }
 fn ReportDrivers__Fields(v: ReportDrivers) { let _: Recipient<Submit> = v.submit; let _: Arc<AtomicBool> = v.has_disks; }
 fn ReportDrivers__Literal(v: ReportDrivers) { let _: ReportDrivers = ReportDrivers { submit: any(), has_disks: any() }; }
 fn ReportDrivers__Traits() { fn has<U: ?Sized + actix_Message<Result = ()> + Send + Sync + Unpin>() {} has::<ReportDrivers>(); }
@@ -4918,8 +4920,8 @@ fn Subnet__Fields(v: Subnet) { let _: kagero_pod_network_Range = v.range; }
 fn Subnet__of(a0: IpAddr, a1: IpAddr) -> result_Result<Subnet, SubnetError> { <Subnet>::of(a0, a1) }
 fn Subnet__usable(a0: &Subnet) -> (IpAddr, IpAddr) { <Subnet>::usable(a0) }
 fn Subnet__Traits() { fn has<U: ?Sized + Clone + Eq + PartialEq + Debug + Send + Sync + Unpin>() {} has::<Subnet>(); }
-fn Folder__Fields(v: Folder) { let _: String = v.path; let _: String = v.commit; let _: String = v.time; let _: usize = v.objects; let _: String = v.problem; let _: bool = v.rendering; let _: String = v.failed_with; let _: BTreeSet<String> = v.chart_configs; }
-fn Folder__Literal(v: Folder) { let _: Folder = Folder { path: any(), commit: any(), time: any(), objects: any(), problem: any(), rendering: any(), failed_with: any(), chart_configs: any() }; }
+fn Folder__Fields(v: Folder) { let _: String = v.path; let _: String = v.commit; let _: String = v.time; let _: usize = v.objects; let _: String = v.problem; let _: bool = v.rendering; let _: bool = v.was_sound; let _: String = v.failed_with; let _: BTreeSet<String> = v.chart_configs; }
+fn Folder__Literal(v: Folder) { let _: Folder = Folder { path: any(), commit: any(), time: any(), objects: any(), problem: any(), rendering: any(), was_sound: any(), failed_with: any(), chart_configs: any() }; }
 fn Folder__Traits() { fn has<U: ?Sized + Serialize + Clone + Eq + PartialEq + Default + Debug + Send + Sync + Unpin>() {} has::<Folder>(); }
 fn Folder__Traits1<'de>() where Folder: Default { fn has<'de>() where Folder: Deserialize<'de>, Folder: Default {} has(); }
 fn Images__Fields(v: Images) { let _: String = v.kustomize; let _: String = v.helm; }
@@ -5089,6 +5091,9 @@ fn WholeLog__Traits() { fn has<U: ?Sized + Send + Sync + Unpin>() {} has::<Whole
 fn Space__Fields(v: Space) { let _: Option<Supply> = v.disk; let _: Option<DiskUse> = v.disk_use; let _: Vec<VolumeSpace> = v.volumes; }
 fn Space__Literal(v: Space) { let _: Space = Space { disk: any(), disk_use: any(), volumes: any() }; }
 fn Space__Traits() { fn has<U: ?Sized + Default + Send + Sync + Unpin>() {} has::<Space>(); }
+fn VolumeSpace__Fields(v: VolumeSpace) { let _: ObjectKey = v.claim; let _: Supply = v.bytes; let _: Supply = v.inodes; }
+fn VolumeSpace__Literal(v: VolumeSpace) { let _: VolumeSpace = VolumeSpace { claim: any(), bytes: any(), inodes: any() }; }
+fn VolumeSpace__Traits() { fn has<U: ?Sized + for<'de> Deserialize<'de> + Serialize + Clone + Eq + PartialEq + Debug + Send + Sync + Unpin>() {} has::<VolumeSpace>(); }
 fn OutdatedFolders__starts<'this>(a0: &'this OutdatedFolders) -> &'this Starts { <OutdatedFolders>::starts(a0) }
 fn OutdatedFolders__Traits() { fn has<U: ?Sized + Clone + Debug + Send + Sync + Unpin>() {} has::<OutdatedFolders>(); }
 fn OpenError__Variants(v: OpenError) { [v, OpenError::Name(any::<String>()), OpenError::Range(any::<kagero_pod_network_Range>()), OpenError::NoIpv6, OpenError::Mtu { found: any::<u32>(), needed: any::<u32>() }, OpenError::Overlaps { range: any::<kagero_pod_network_Range>(), route: any::<kagero_pod_network_Range>(), device: any::<String>() }, OpenError::Kernel(any::<KernelError>())]; }
@@ -5136,9 +5141,6 @@ fn kagero_images_Timeouts__Traits() { fn has<U: ?Sized + Clone + Eq + PartialEq 
 fn DiskContent__Variants(v: DiskContent) { [v, DiskContent::Volume, DiskContent::Pod, DiskContent::Images, DiskContent::PushedImages, DiskContent::Files]; }
 fn DiskContent__Match(v: DiskContent) { let (DiskContent::Volume { .. } | DiskContent::Pod { .. } | DiskContent::Images { .. } | DiskContent::PushedImages { .. } | DiskContent::Files { .. }) = v; }
 fn DiskContent__Traits() { fn has<U: ?Sized + for<'de> Deserialize<'de> + Serialize + Clone + Eq + PartialEq + Debug + Copy + Send + Sync + Unpin>() {} has::<DiskContent>(); }
-fn VolumeSpace__Fields(v: VolumeSpace) { let _: ObjectKey = v.claim; let _: Supply = v.bytes; let _: Supply = v.inodes; }
-fn VolumeSpace__Literal(v: VolumeSpace) { let _: VolumeSpace = VolumeSpace { claim: any(), bytes: any(), inodes: any() }; }
-fn VolumeSpace__Traits() { fn has<U: ?Sized + for<'de> Deserialize<'de> + Serialize + Clone + Eq + PartialEq + Debug + Send + Sync + Unpin>() {} has::<VolumeSpace>(); }
 fn Starts__add(a0: &Starts, a1: &str, a2: &[agent_Volume]) { <Starts>::add(a0, a1, a2) }
 fn Starts__note_stop(a0: &Starts, a1: &str) { <Starts>::note_stop(a0, a1) }
 fn Starts__remove(a0: &Starts, a1: &str) { <Starts>::remove(a0, a1) }

@@ -9,7 +9,7 @@ use kagero_interfaces::devices::Devices;
 use kagero_leader::informer::GetCache;
 use kagero_leader::monitor::{self, Monitor, Receivers};
 use kagero_local_pods::ingress;
-use kagero_local_pods::worker::agent::space::MeasureSpace;
+use kagero_local_pods::worker::agent::space::DescribeSpace;
 use kagero_records::vitals::{IngressTrouble, Vitals};
 use kagero_volumes::backup::failures::Failures;
 use tokio::sync::watch;
@@ -56,7 +56,7 @@ pub(super) fn start(
             devices: devices.iter().flat_map(|it| it.troubles()).collect(),
             ..Vitals::default()
         };
-        let measuring = agent.send(MeasureSpace);
+        let measuring = agent.send(DescribeSpace);
         Box::pin(async move {
             // No answer means that the node is stopping.
             let space = measuring.await.unwrap_or_default();

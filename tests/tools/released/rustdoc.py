@@ -11,6 +11,16 @@ FORMAT_VERSION = 61
 Json = dict[str, Any]
 # An item's kind and the path of its definition. Unlike rustdoc's ids, it is the same in all crates.
 Key = tuple[str, str]
+# Internal modules of 0.2.0, and where they are. A user of `kagero` reaches their types only through other types.
+MOVED = {
+    "kagero_cluster::raft::peer::keeping::": "kagero_replica::raft::peer::durability::",
+    "kagero_keeping::recovery::": "kagero_epochs::recovery::",
+    "kagero_machine::": "kagero_local_pods::",
+}
+
+
+def moved(path: str) -> str:
+    return next((new + path.removeprefix(old) for old, new in MOVED.items() if path.startswith(old)), path)
 
 
 def tagged(value: Json | str) -> tuple[str, Any]:
@@ -43,7 +53,7 @@ class Release:
         for crate in crates:
             for path, key in self.exports(crate):
                 if key in self.items and crate in ("kagero", key[1].split("::")[0]):
-                    self.paths.setdefault(key, path)
+                    self.paths.setdefault(key, moved(path))
 
     def read(self, file: Path) -> None:
         with_id: list[Json] = []

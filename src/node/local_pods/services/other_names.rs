@@ -113,7 +113,7 @@ impl OtherNames {
         }
         let name = ServiceName::new(&key.namespace, &key.name);
         self.updates.extend([
-            NameUpdate::Aliases(name.clone(), naming.aliases),
+            NameUpdate::RankedAliases(name.clone(), naming.aliases),
             NameUpdate::ResolvesTo(name, naming.resolves_to),
         ]);
     }

@@ -106,9 +106,12 @@ pub enum NameUpdate {
     Node(String, Vec<IpAddr>),
     /// All of the operator's own names.
     Own(Option<Arc<dyn OwnNames>>),
+    /// Like [`Self::RankedAliases`], with the time of the Service's creation as the rank of all.
+    #[doc(hidden)]
+    Aliases(ServiceName, i64, Vec<String>),
     /// A Service's further names, in lower case and without the zone.
     #[doc(hidden)]
-    Aliases(ServiceName, Vec<(String, AliasRank)>),
+    RankedAliases(ServiceName, Vec<(String, AliasRank)>),
     /// The other Service of its namespace whose cluster IPs a Service's names give.
     #[doc(hidden)]
     ResolvesTo(ServiceName, Option<String>),
@@ -212,7 +215,11 @@ impl DnsRecords {
                 }
             }
             NameUpdate::Own(own_names) => self.own_names = own_names,
-            NameUpdate::Aliases(name, hosts) => {
+            NameUpdate::Aliases(name, created, hosts) => {
+                let ranked = hosts.into_iter().map(|host| (host, [0, 0, created]));
+                self.update(NameUpdate::RankedAliases(name, ranked.collect()));
+            }
+            NameUpdate::RankedAliases(name, hosts) => {
                 for (host, rank) in self.aliases.remove(&name).unwrap_or_default() {
                     self.reverse_aliases.remove(&(host, rank, name.clone()));
                 }

@@ -122,7 +122,7 @@ mod tests {
             "app.net.compose-network",
         ];
         let aliases = aliases.map(|host| (host.to_owned(), [0; 3]));
-        records.update(NameUpdate::Aliases(app.clone(), aliases.into()));
+        records.update(NameUpdate::RankedAliases(app.clone(), aliases.into()));
         records.update(NameUpdate::ResolvesTo(app, Some("app--address".into())));
         for (client, name, expected) in [
             (6, "App.", "10.43.0.20"),

@@ -50,9 +50,9 @@ fn example_records() -> DnsRecords {
 fn the_lowest_rank_has_an_alias_and_no_alias_hides_a_service() {
     let mut records = example_records();
     let mut set = |service, rank, hosts: &[&str]| {
-        let hosts = hosts.iter().map(|host| (host.to_string(), [rank, 0, 0]));
+        let hosts = hosts.iter().map(ToString::to_string);
         let name = ServiceName::new("default", service);
-        records.update(NameUpdate::Aliases(name, hosts.collect()));
+        records.update(NameUpdate::Aliases(name, rank, hosts.collect()));
         ["my_web", "web"].map(|name| {
             let name = format!("{name}.default.svc.cluster.local.");
             resolve(&records, &name, RecordType::A)
