@@ -4,8 +4,10 @@
 //! depend on the number of cases, and a lost machine takes no result with it.
 //!
 //! `prepare` checks the input and packs the `bundle`. `run` keeps a Job of runners, and has one `exec` stream to each,
-//! which carries the `protocol`. [`runner`] is the program in the pods, whose slots `--local` starts itself. `compare`
-//! and `csv` read a run's `results`, and the `rules` say what these earn.
+//! which carries the `protocol`. [`runner`] is the program in the pods, whose slots `--local` starts itself.
+//!
+//! `score` decides which printed score counts. `results` records each case and words its failure, and `summary` adds
+//! them up. `compare` and `csv` read those results, and the `rules` say what they earn.
 
 mod bundle;
 mod cases;
