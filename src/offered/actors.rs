@@ -275,7 +275,8 @@ pub mod leader {
 
         /// `Record`: what the cluster has made of its repository.
         pub mod record {
-            pub use kagero_peer_port::leader::manifests::record::{PATH, PAUSED, Record};
+            pub use kagero_apply::manifests::retired::Record;
+            pub use kagero_peer_port::leader::manifests::record::{PATH, PAUSED};
         }
 
         /// `Tree`: the files of one commit, and which of them are manifests.

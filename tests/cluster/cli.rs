@@ -374,7 +374,10 @@ fn images_are_imported_listed_and_removed() {
     // An image that a container uses cannot be removed.
     store.acquire("app:1", "web").unwrap().unwrap();
     let (code, _, err) = run_image_command(&["rm", "app:1"]);
-    assert!(code == 1 && err.contains("in use by web"), "{err}");
+    assert!(
+        code == 1 && err.contains("in use by the containers web"),
+        "{err}"
+    );
     store.release("web").unwrap();
     assert_eq!(
         run_image_command(&["rm", "app:1"]),

@@ -21,6 +21,7 @@ use kagero_leader::scheduler::Scheduler;
 use kagero_replica::mailbox::Mailbox;
 use kagero_replica::raft::peer::LeaderListener;
 use kagero_replica::replica::StoreHandle;
+use kagero_resource::cache::trial::Vouchers;
 use tokio::sync::watch;
 
 use super::wiring::{CONTROL_FEED_INTERVAL, Wiring};
@@ -51,6 +52,7 @@ pub(super) async fn start(
         store.clone(),
     );
     let seeds = options.seeds.clone();
+    let (vouching, vouchers) = watch::channel(Vouchers::default());
     let start_dispatcher = async move |env: Rc<LaneEnv>| {
         let (env, submit) = (LaneEnv::clone(&env), writer.clone().recipient());
         Dispatcher::new(
@@ -62,6 +64,7 @@ pub(super) async fn start(
         )
         .with_store(writer.recipient())
         .with_seeds(seeds)
+        .with_vouchers(vouching)
         .start()
     };
     let control = Control {
@@ -71,6 +74,7 @@ pub(super) async fn start(
         service_ranges: options.service_cidr.clone(),
         state_quota: options.state_quota,
         keeps_last_words,
+        vouchers,
         store,
         mailbox,
     };
@@ -87,6 +91,7 @@ struct Control {
     service_ranges: Vec<String>,
     state_quota: u64,
     keeps_last_words: bool,
+    vouchers: watch::Receiver<Vouchers>,
     store: Addr<StoreService>,
     mailbox: Mailbox<StoreService>,
 }
@@ -123,7 +128,7 @@ impl Control {
         let controllers =
             ControllerHost::new(controllers, submit.clone(), clock.clone(), entropy.clone())
                 .with_metrics(wiring.cluster_metrics.usage(), outside_metrics)
-                .with_vouchers(wiring.cluster_metrics.vouchers.subscribe())
+                .with_vouchers(self.vouchers)
                 .with_admission(admission.with_submit(submit), cluster_view);
         let scheduler = Scheduler::new(self.store.recipient(), clock, entropy)
             .with_machines(self.machines.clone().recipient());

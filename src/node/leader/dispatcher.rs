@@ -29,9 +29,11 @@ use kagero_resource::ReportedVersion;
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::{is_unique, needs_lease, node_name};
 use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
+use kagero_resource::cache::trial::Vouchers;
 use kagero_resource::cache::{Change, PodSummary};
 use kagero_resource::{Cache, ObjectKey};
 use kagero_store::{Outcome, Revision};
+use tokio::sync::watch;
 
 use super::adoption::Adoption;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
@@ -138,6 +140,8 @@ pub struct Dispatcher {
     /// The actor that records when each node last answered.
     last_contact: Recipient<NodeContact>,
     metrics: ClusterMetrics,
+    /// Up to when each node has reported on its pods.
+    vouchers: watch::Sender<Vouchers>,
     /// The state while a new leader fills its cache. When the cache is complete, the state moves to `leading`.
     loading: Option<LeaderState>,
     leading: Option<LeaderState>,
@@ -171,6 +175,7 @@ impl Dispatcher {
             peer,
             last_contact,
             metrics,
+            vouchers: watch::Sender::default(),
             loading: None,
             leading: None,
             pod_counter: PodCounter::default(),
@@ -190,6 +195,13 @@ impl Dispatcher {
             store: Some(store),
             ..self
         }
+    }
+
+    /// Tells the controllers there up to when each node has reported on its pods.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_vouchers(self, vouchers: watch::Sender<Vouchers>) -> Self {
+        Self { vouchers, ..self }
     }
 }
 
@@ -533,5 +545,6 @@ impl Handler<CacheEnded> for Dispatcher {
             }
         }
         self.metrics.reset();
+        self.vouchers.send_replace(Vouchers::default());
     }
 }

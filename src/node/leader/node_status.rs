@@ -148,7 +148,6 @@ impl UsageMeter {
         let _ = metrics.memory.remove_label_values(&[node]);
         let _ = metrics.clock_offsets.remove_label_values(&[node]);
         metrics.usage.send_modify(|usage| drop(usage.remove(node)));
-        metrics.vouchers.send_modify(|all| *all = all.without(node));
     }
 
     /// Updates the metrics from a description. A description without usage is skipped, so the next rate covers the

@@ -28,6 +28,7 @@ use kagero_protocol::wire::{FromDialler, ToLeader, ToNode};
 use kagero_raft::{ClusterId, PeerId, Term};
 use kagero_replica::metrics::ClusterMetrics;
 use kagero_resource::ReportedVersion;
+use kagero_resource::cache::trial::Vouchers;
 use kagero_resource::{ObjectKey, Reply, Request, Status, limits};
 use listening::listen;
 use notifications::{NodeReplied, SessionReady};
@@ -35,6 +36,7 @@ use queues::{Need, OPENING_TIME_MAX, Queues, Turn};
 use readiness::Readiness;
 use serde_json::Value;
 use tokio::sync::mpsc;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use vouching::Vouching;
 
@@ -152,6 +154,7 @@ pub(super) struct SessionDependencies {
     /// The version of Kubernetes that the cluster reports.
     pub(super) version: Rc<Cell<ReportedVersion>>,
     pub(super) metrics: ClusterMetrics,
+    pub(super) vouchers: watch::Sender<Vouchers>,
 }
 
 /// The actor for the leader's session with one node.
@@ -668,7 +671,11 @@ impl Handler<CloseSession> for NodeSession {
     type Result = ();
 
     fn handle(&mut self, _: CloseSession, ctx: &mut Self::Context) {
-        UsageMeter::forget(&self.target.name, &self.deps.metrics);
+        let node = &self.target.name;
+        UsageMeter::forget(node, &self.deps.metrics);
+        self.deps
+            .vouchers
+            .send_modify(|all| *all = all.without(node));
         ctx.stop();
     }
 }

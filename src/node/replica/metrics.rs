@@ -13,7 +13,6 @@ use kagero_ingress::Observer;
 use kagero_protocol::commit::Refused;
 use kagero_protocol::wire::Contact;
 use kagero_raft::{Counters, PeerId, Role, Status, Term};
-use kagero_resource::cache::trial::Vouchers;
 use kagero_resource::cache::usage::ClusterUsage;
 use kagero_store::{StoreUsage, View};
 use prometheus::core::Collector;
@@ -344,9 +343,6 @@ pub struct ClusterMetrics {
     /// The resource usage of each node and each pod.
     #[doc(hidden)]
     pub usage: Arc<watch::Sender<ClusterUsage>>,
-    /// Up to when each node has reported on its pods.
-    #[doc(hidden)]
-    pub vouchers: Arc<watch::Sender<Vouchers>>,
 }
 
 impl ClusterMetrics {
@@ -373,7 +369,6 @@ impl ClusterMetrics {
             memory: register_metric(registry, IntGaugeVec::new(memory, &["node"]))?,
             clock_offsets: register_metric(registry, IntGaugeVec::new(clock_offsets, &["node"]))?,
             usage: Arc::default(),
-            vouchers: Arc::default(),
         })
     }
 
@@ -391,7 +386,6 @@ impl ClusterMetrics {
         self.memory.reset();
         self.clock_offsets.reset();
         self.usage.send_replace(ClusterUsage::default());
-        self.vouchers.send_replace(Vouchers::default());
     }
 }
 

@@ -11,8 +11,9 @@ FORMAT_VERSION = 61
 Json = dict[str, Any]
 # An item's kind and the path of its definition. Unlike rustdoc's ids, it is the same in all crates.
 Key = tuple[str, str]
-# Internal modules of 0.2.0, and where they are. A user of `kagero` reaches their types only through other types.
+# Internal paths of 0.2.0, and where they are. A user of `kagero` reaches their types only through other types.
 MOVED = {
+    "kagero_apply::manifests::record::Folder": "kagero_apply::manifests::retired::Folder",
     "kagero_cluster::raft::peer::keeping::": "kagero_replica::raft::peer::durability::",
     "kagero_keeping::recovery::": "kagero_epochs::recovery::",
     "kagero_machine::": "kagero_local_pods::",

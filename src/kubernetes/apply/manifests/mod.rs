@@ -16,6 +16,7 @@ mod passwords;
 pub mod printed;
 pub mod record;
 pub mod rendering;
+pub mod retired;
 pub mod source;
 mod traefik_config;
 pub mod tree;

@@ -113,9 +113,6 @@ pub struct Folder {
     pub problem: String,
     /// Whether a tool is at work on it.
     pub rendering: bool,
-    /// What a leader of 0.2.0 has noted while pruning waited for a tool: whether it had no problem before.
-    #[serde(rename = "wasSound", skip_serializing)]
-    pub was_sound: bool,
     /// A hash of its files, if it had a problem when objects were last pruned.
     #[serde(rename = "failedWith", skip_serializing_if = "String::is_empty")]
     pub failed_with: String,

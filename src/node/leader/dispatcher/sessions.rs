@@ -110,6 +110,7 @@ impl Dispatcher {
             slowdown: self.slowdown.clone(),
             version: self.version.clone(),
             metrics: self.metrics.clone(),
+            vouchers: self.vouchers.clone(),
         };
         let handle = SessionHandle {
             session: NodeSession::new(target, deps).start(),

@@ -75,14 +75,13 @@ async fn start_session_with(
     leader: &LeaderHandle,
     target: SessionTarget,
 ) -> (Addr<NodeSession>, Box<dyn Listener>) {
-    let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
-    start_measured_session(leader, target, metrics).await
+    start_vouching_session(leader, target, watch::Sender::default()).await
 }
 
-async fn start_measured_session(
+async fn start_vouching_session(
     leader: &LeaderHandle,
     target: SessionTarget,
-    metrics: ClusterMetrics,
+    vouchers: watch::Sender<Vouchers>,
 ) -> (Addr<NodeSession>, Box<dyn Listener>) {
     let net = TestNet::default();
     let listener = net.network().listen(ADDRESS).await.unwrap();
@@ -98,7 +97,8 @@ async fn start_measured_session(
         queues: Queues::default(),
         slowdown: Rc::new(Cell::new(5)),
         version: Rc::default(),
-        metrics,
+        metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
+        vouchers,
     };
     (NodeSession::new(target, deps).start(), listener)
 }
@@ -444,11 +444,10 @@ async fn a_node_with_clock_skew_stays_ready_and_has_a_clock_skew_condition() {
 async fn a_voucher_waits_for_the_reports_before_it() {
     tokio::time::pause();
     let leader = LeaderHandle::start();
-    let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
-    let vouchers = metrics.vouchers.subscribe();
+    let (sender, vouchers) = watch::channel(Vouchers::default());
     let new_node = json!({"metadata": {"name": "n1"}});
     leader.create("nodes", new_node).await;
-    let (_session, mut listener) = start_measured_session(&leader, target(), metrics).await;
+    let (_session, mut listener) = start_vouching_session(&leader, target(), sender).await;
     let node = accept(&mut listener).await;
     let alive = |ms| {
         ToLeader::Alive(NodeDescription {

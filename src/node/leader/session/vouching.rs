@@ -48,7 +48,7 @@ impl NodeSession {
                 received: self.deps.clock.wall_time(),
                 revision,
             };
-            self.deps.metrics.vouchers.send_modify(|all| {
+            self.deps.vouchers.send_modify(|all| {
                 all.insert(self.target.name.clone(), voucher);
             });
         }
