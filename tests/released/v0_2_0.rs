@@ -250,8 +250,9 @@ use kagero::schedule::{AwaitedClaims, Binding as schedule_Binding, Cluster, Pend
 use kagero::store::{Applied as store_Applied, Command as store_Command, CommandError, Compacted, Compare, Encoder, Event, HistoryBounds, Operation as store_Operation, Outcome as store_Outcome, ProposalId, RecallResult, Record as store_Record, RestoreError, Revision, Snapshot as store_Snapshot, Store, StoreUsage, Transaction, View};
 use kagero_apply::{Api, Error as kagero_apply_Error, Object as kagero_apply_Object, Problem as kagero_apply_Problem, Reference as kagero_apply_Reference, Resource as kagero_apply_Resource, Set, SetId, Written};
 use kagero_apply::manifests::jobs::{Output, Shell as jobs_Shell};
-use kagero_apply::manifests::record::{Folder, Mode};
+use kagero_apply::manifests::record::{Mode};
 use kagero_apply::manifests::rendering::{Images};
+use kagero_apply::manifests::retired::{Folder};
 use kagero_batch::{BatchArgs, BatchError};
 use kagero_client::backup::{BackupArgs, BackupCommand};
 use kagero_client::cluster_choice::{ApiChoice, ClusterChoice};
@@ -1606,7 +1607,7 @@ fn Mailbox__open<A>() -> (Addr<A>, Mailbox<A>) where A: Actor<Context = actix_Co
 fn Mailbox__start<A>(a0: Mailbox<A>, a1: A) -> Addr<A> where A: Actor<Context = actix_Context<A>> { <Mailbox<A>>::start(a0, a1) }
 fn Mailbox__Traits<A>() where A: Actor { fn has<A>() where Mailbox<A>: Send + Sync + Unpin, A: Actor {} has::<A>(); }
 fn ClusterMetrics__Fields(v: ClusterMetrics) { let _: IntGaugeVec = v.pods; let _: IntGaugeVec = v.nodes; let _: GaugeVec = v.cpu; let _: IntGaugeVec = v.memory; let _: IntGaugeVec = v.clock_offsets; let _: Arc<watch_Sender<ClusterUsage>> = v.usage; }
-#[cfg(no_exceptions)] fn ClusterMetrics__Literal(v: ClusterMetrics) { let _: ClusterMetrics = ClusterMetrics { pods: any(), nodes: any(), cpu: any(), memory: any(), clock_offsets: any(), usage: any() }; }
+fn ClusterMetrics__Literal(v: ClusterMetrics) { let _: ClusterMetrics = ClusterMetrics { pods: any(), nodes: any(), cpu: any(), memory: any(), clock_offsets: any(), usage: any() }; }
 fn ClusterMetrics__new(a0: &prometheus_Registry) -> prometheus_Result<ClusterMetrics> { <ClusterMetrics>::new(a0) }
 fn ClusterMetrics__usage(a0: &ClusterMetrics) -> watch_Receiver<ClusterUsage> { <ClusterMetrics>::usage(a0) }
 fn ClusterMetrics__Traits() { fn has<U: ?Sized + Clone + Send + Sync + Unpin>() {} has::<ClusterMetrics>(); }
@@ -4830,7 +4831,7 @@ fn Subnet__of(a0: IpAddr, a1: IpAddr) -> result_Result<Subnet, SubnetError> { <S
 fn Subnet__usable(a0: &Subnet) -> (IpAddr, IpAddr) { <Subnet>::usable(a0) }
 fn Subnet__Traits() { fn has<U: ?Sized + Clone + Eq + PartialEq + Debug + Send + Sync + Unpin>() {} has::<Subnet>(); }
 fn Folder__Fields(v: Folder) { let _: String = v.path; let _: String = v.commit; let _: String = v.time; let _: usize = v.objects; let _: String = v.problem; let _: bool = v.rendering; let _: bool = v.was_sound; }
-#[cfg(no_exceptions)] fn Folder__Literal(v: Folder) { let _: Folder = Folder { path: any(), commit: any(), time: any(), objects: any(), problem: any(), rendering: any(), was_sound: any() }; }
+fn Folder__Literal(v: Folder) { let _: Folder = Folder { path: any(), commit: any(), time: any(), objects: any(), problem: any(), rendering: any(), was_sound: any() }; }
 fn Folder__Traits() { fn has<U: ?Sized + Serialize + Clone + Eq + PartialEq + Default + Debug + Send + Sync + Unpin>() {} has::<Folder>(); }
 fn Folder__Traits1<'de>() where Folder: Default { fn has<'de>() where Folder: Deserialize<'de>, Folder: Default {} has(); }
 fn Images__Fields(v: Images) { let _: String = v.kustomize; let _: String = v.helm; }

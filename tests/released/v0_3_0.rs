@@ -251,8 +251,9 @@ use kagero::store::{Applied as store_Applied, Command as store_Command, CommandE
 use kagero_apply::{Api, Error as kagero_apply_Error, Object as kagero_apply_Object, Problem as kagero_apply_Problem, Reference as kagero_apply_Reference, Resource as kagero_apply_Resource, Set, SetId, Written};
 use kagero_apply::manifests::jobs::{Output, Shell as jobs_Shell};
 use kagero_apply::manifests::printed::{Printed};
-use kagero_apply::manifests::record::{Folder, Mode};
+use kagero_apply::manifests::record::{Mode};
 use kagero_apply::manifests::rendering::{Images};
+use kagero_apply::manifests::retired::{Folder};
 use kagero_batch::{BatchArgs, BatchError};
 use kagero_client::backup::{BackupArgs, BackupCommand};
 use kagero_client::cluster_choice::{ApiChoice, ClusterChoice};
@@ -292,7 +293,6 @@ use kagero_replica::raft::peer::durability::{GetWarning, GetWholeLog, Receipt, W
 use kagero_replica::raft::peer::receiving::{Receiving};
 use kagero_replica::rpc::{CommitRequest};
 use kagero_resource::{AuthenticatedRequest};
-use kagero_resource::cache::trial::{Voucher, Vouchers};
 use kagero_settings::choices::{AuditChoice, CloudChoice, UserNamespaces};
 use kagero_settings::values::{ListenAddresses, PublicAddress};
 use kagero_tenant::{Program as kagero_tenant_Program, TenantArgs};
@@ -1635,8 +1635,8 @@ async fn actors_ingress_withdraw(a0: String, a1: Replica, a2: Recipient<Submit>)
 fn Mailbox__open<A>() -> (Addr<A>, Mailbox<A>) where A: Actor<Context = actix_Context<A>> { <Mailbox<A>>::open() }
 fn Mailbox__start<A>(a0: Mailbox<A>, a1: A) -> Addr<A> where A: Actor<Context = actix_Context<A>> { <Mailbox<A>>::start(a0, a1) }
 fn Mailbox__Traits<A>() where A: Actor { fn has<A>() where Mailbox<A>: Send + Sync + Unpin, A: Actor {} has::<A>(); }
-fn ClusterMetrics__Fields(v: ClusterMetrics) { let _: IntGaugeVec = v.pods; let _: IntGaugeVec = v.nodes; let _: GaugeVec = v.cpu; let _: IntGaugeVec = v.memory; let _: IntGaugeVec = v.clock_offsets; let _: Arc<watch_Sender<ClusterUsage>> = v.usage; let _: Arc<watch_Sender<Vouchers>> = v.vouchers; }
-fn ClusterMetrics__Literal(v: ClusterMetrics) { let _: ClusterMetrics = ClusterMetrics { pods: any(), nodes: any(), cpu: any(), memory: any(), clock_offsets: any(), usage: any(), vouchers: any() }; }
+fn ClusterMetrics__Fields(v: ClusterMetrics) { let _: IntGaugeVec = v.pods; let _: IntGaugeVec = v.nodes; let _: GaugeVec = v.cpu; let _: IntGaugeVec = v.memory; let _: IntGaugeVec = v.clock_offsets; let _: Arc<watch_Sender<ClusterUsage>> = v.usage; }
+fn ClusterMetrics__Literal(v: ClusterMetrics) { let _: ClusterMetrics = ClusterMetrics { pods: any(), nodes: any(), cpu: any(), memory: any(), clock_offsets: any(), usage: any() }; }
 fn ClusterMetrics__new(a0: &prometheus_Registry) -> prometheus_Result<ClusterMetrics> { <ClusterMetrics>::new(a0) }
 fn ClusterMetrics__usage(a0: &ClusterMetrics) -> watch_Receiver<ClusterUsage> { <ClusterMetrics>::usage(a0) }
 fn ClusterMetrics__Traits() { fn has<U: ?Sized + Clone + Send + Sync + Unpin>() {} has::<ClusterMetrics>(); }
@@ -4659,7 +4659,6 @@ fn Digest__hex<'this>(a0: &'this Digest) -> &'this str { <Digest>::hex(a0) }
 fn Digest__as_str<'this>(a0: &'this Digest) -> &'this str { <Digest>::as_str(a0) }
 fn Digest__Traits() { fn has<U: ?Sized + for<'de> Deserialize<'de> + Serialize + Clone + Eq + Ord + PartialEq + PartialOrd + TryFrom<String, Error = DigestError> + Debug + Display + Send + Sync + Unpin + FromStr<Err = DigestError>>() {} has::<Digest>(); }
 fn Digest__Traits1() { fn has<U: ?Sized + From<Digest>>() {} has::<String>(); }
-fn Vouchers__Alias(v: Vouchers) { let _: OrdMap<String, Voucher> = v; }
 fn Observer__on_response<This>(a0: &This, a1: u16, a2: Duration) where This: Observer { <This as Observer>::on_response(a0, a1, a2) }
 fn Observer__Impl() { struct Own<T>(T); impl<This> Observer for Own<(This,)> where Self: Debug + Send + Sync { fn on_response(self: &Self, _: u16, _: Duration) { any() } } }
 fn Observer__Dyn(_: &dyn Observer) {}
@@ -4920,8 +4919,8 @@ fn Subnet__Fields(v: Subnet) { let _: kagero_pod_network_Range = v.range; }
 fn Subnet__of(a0: IpAddr, a1: IpAddr) -> result_Result<Subnet, SubnetError> { <Subnet>::of(a0, a1) }
 fn Subnet__usable(a0: &Subnet) -> (IpAddr, IpAddr) { <Subnet>::usable(a0) }
 fn Subnet__Traits() { fn has<U: ?Sized + Clone + Eq + PartialEq + Debug + Send + Sync + Unpin>() {} has::<Subnet>(); }
-fn Folder__Fields(v: Folder) { let _: String = v.path; let _: String = v.commit; let _: String = v.time; let _: usize = v.objects; let _: String = v.problem; let _: bool = v.rendering; let _: bool = v.was_sound; let _: String = v.failed_with; let _: BTreeSet<String> = v.chart_configs; }
-fn Folder__Literal(v: Folder) { let _: Folder = Folder { path: any(), commit: any(), time: any(), objects: any(), problem: any(), rendering: any(), was_sound: any(), failed_with: any(), chart_configs: any() }; }
+fn Folder__Fields(v: Folder) { let _: String = v.path; let _: String = v.commit; let _: String = v.time; let _: usize = v.objects; let _: String = v.problem; let _: bool = v.rendering; let _: bool = v.was_sound; }
+fn Folder__Literal(v: Folder) { let _: Folder = Folder { path: any(), commit: any(), time: any(), objects: any(), problem: any(), rendering: any(), was_sound: any() }; }
 fn Folder__Traits() { fn has<U: ?Sized + Serialize + Clone + Eq + PartialEq + Default + Debug + Send + Sync + Unpin>() {} has::<Folder>(); }
 fn Folder__Traits1<'de>() where Folder: Default { fn has<'de>() where Folder: Deserialize<'de>, Folder: Default {} has(); }
 fn Images__Fields(v: Images) { let _: String = v.kustomize; let _: String = v.helm; }
@@ -4967,9 +4966,6 @@ fn BatchError__Variants(v: BatchError) { [v, BatchError::Usage(any::<anyhow_Erro
 fn BatchError__Match(v: BatchError) { let (BatchError::Usage { .. } | BatchError::Failed { .. }) = v; }
 fn BatchError__Traits() { fn has<U: ?Sized + Debug + Send + Sync + Unpin>() {} has::<BatchError>(); }
 fn DigestError__Traits() { fn has<U: ?Sized + Clone + Eq + PartialEq + error_Error + Debug + Display + Send + Sync + Unpin>() {} has::<DigestError>(); }
-fn Voucher__Fields(v: Voucher) { let _: Timestamp = v.until; let _: Timestamp = v.received; let _: Revision = v.revision; }
-fn Voucher__Literal(v: Voucher) { let _: Voucher = Voucher { until: any(), received: any(), revision: any() }; }
-fn Voucher__Traits() { fn has<U: ?Sized + Clone + Eq + PartialEq + Debug + Copy + Send + Sync + Unpin>() {} has::<Voucher>(); }
 fn IngressEffect__Variants(v: IngressEffect) { [v, IngressEffect::Closed, IngressEffect::Blocked, IngressEffect::NoPorts, IngressEffect::BadCertificate, IngressEffect::OrderFailed, IngressEffect::OrderBraked, IngressEffect::Unguarded, IngressEffect::Ignored]; }
 fn IngressEffect__Match(v: IngressEffect) { let (IngressEffect::Closed { .. } | IngressEffect::Blocked { .. } | IngressEffect::NoPorts { .. } | IngressEffect::BadCertificate { .. } | IngressEffect::OrderFailed { .. } | IngressEffect::OrderBraked { .. } | IngressEffect::Unguarded { .. } | IngressEffect::Ignored { .. }) = v; }
 fn IngressEffect__Traits() { fn has<U: ?Sized + for<'de> Deserialize<'de> + Serialize + Clone + Eq + Ord + PartialEq + PartialOrd + Debug + Copy + Send + Sync + Unpin>() {} has::<IngressEffect>(); }

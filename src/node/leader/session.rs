@@ -35,8 +35,7 @@ use notifications::{NodeReplied, SessionReady};
 use queues::{Need, OPENING_TIME_MAX, Queues, Turn};
 use readiness::Readiness;
 use serde_json::Value;
-use tokio::sync::mpsc;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use vouching::Vouching;
 
