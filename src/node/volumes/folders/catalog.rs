@@ -65,7 +65,7 @@ pub(crate) struct FolderRecord {
     pub(crate) generation: u64,
     #[serde(rename = "standing")]
     pub(crate) role: FolderRole,
-    /// The node in that PersistentVolume, if one has named the folder.
+    /// The node in that PersistentVolume, if one has named the folder or is about to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<String>,
     /// Whether a [`FolderRole::Replaced`] folder may have writes that are nowhere else, and nobody has dismissed it.

@@ -97,6 +97,8 @@ impl NodeVolumes {
         let is_unfinished = matches!(role, None | Some(FolderRole::Unknown));
         if !exists || (is_unfinished && self.catalog.is_empty(&folder).await?) {
             let mut record = new_record(claim, FolderRole::Current);
+            // As its volume will say, which then causes no second write to the disk.
+            record.node = Some(self.deps.node.clone());
             if annotation(meta, USE_FOLDER) == Some(START_EMPTY) && interval_of(meta).is_some() {
                 // Its backups must count more than those of a folder that the state has forgotten.
                 record.generation = record.generation.max(self.now_seconds());
