@@ -428,7 +428,11 @@ fn the_claim_of_a_solver_never_beats_its_judge() {
         1,
         unjudged,
     );
-    project.expect("compare --json alone partly.run", 0, r#""failed": 1"#);
+    project.expect(
+        "compare --json --trust-scores alone partly.run",
+        0,
+        r#""failed": 1"#,
+    );
 
     // The same for a claim in a plain line, which the judge confirms in the other cases.
     project.write(
@@ -442,7 +446,11 @@ fn the_claim_of_a_solver_never_beats_its_judge() {
         1,
         unjudged,
     );
-    project.expect("compare --json alone plain", 0, r#""failed": 1"#);
+    project.expect(
+        "compare --json --trust-scores alone plain",
+        0,
+        r#""failed": 1"#,
+    );
     project.expect(
         "run --local --seeds 1-3 --out judged -- 'echo Score = 3 >&2'",
         0,
@@ -451,9 +459,10 @@ fn the_claim_of_a_solver_never_beats_its_judge() {
     project.expect("run --local --seeds 1-3 --out never -- ./plainly 2", 0, "");
     project.expect(
         "compare judged never",
-        0,
+        1,
         "one of them has the solver's claims",
     );
+    project.expect("compare --trust-scores judged never", 0, "never");
     // Nobody claims a wrong answer.
     let fallback = "'[ {} != 2 ] && echo Score = 3 >&2 || echo Score = 0'";
     project.expect(

@@ -15,7 +15,6 @@ use ring::digest;
 
 pub use self::collect::inside;
 use self::collect::{Contents, is_executable};
-pub use self::words::takes_line;
 use crate::plan::{Plan, short_hex};
 use crate::protocol::Writable;
 

@@ -13,7 +13,7 @@ mod values;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use kagero_client::output::{print, print_stderr};
 
@@ -36,6 +36,9 @@ pub struct CompareArgs {
     /// Also write a page, with links to the kept files, and plots by the value of --group-by or the input's first word
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
+    /// Compare the runs although their scores stand on different outputs, as if a judge had been silent in one
+    #[arg(long)]
+    trust_scores: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -75,6 +78,12 @@ impl CompareArgs {
         ensure!(self.runs.len() >= 2, "name at least two runs");
         let sheets = self.runs.iter().map(|run| Sheet::read(run));
         let sheets = sheets.collect::<anyhow::Result<Vec<_>>>()?;
+        if let Some(doubt) = sheet::silent_judge(&sheets).filter(|_| !self.trust_scores) {
+            bail!(
+                "{doubt}. Run them again, and name the judge with --scorer or match only its line with --score. \
+                 If only the solver's prints have changed, add --trust-scores"
+            );
+        }
         let rules = self.rules.or(&sheet::recorded_rules(&sheets))?;
         let cases = shared_cases(&sheets);
         let answers = |sheet: &Sheet| {
@@ -127,7 +136,6 @@ impl Comparison {
         let first_plan = sheet::plans(sheets).next();
         let mut warnings =
             Vec::from_iter(first_plan.and_then(|plan| sheet::other_inputs_warning(plan, sheets)));
-        warnings.extend(sheet::silent_judge_warning(sheets));
         let runs = || sheets.iter().zip(&self.overall);
         if runs().any(|(sheet, run_figures)| sheet.scores.len() > run_figures.cases) {
             warnings.push(format!(

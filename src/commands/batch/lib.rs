@@ -24,6 +24,7 @@ pub mod runner;
 mod score;
 mod seeds;
 mod sheet;
+mod shell;
 mod summary;
 
 use std::path::PathBuf;

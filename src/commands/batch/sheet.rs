@@ -107,7 +107,7 @@ pub fn best(sheets: &[Sheet], rules: Rules) -> Best {
 }
 
 /// Names a run whose judge may have been silent in every case.
-pub fn silent_judge_warning(sheets: &[Sheet]) -> Option<String> {
+pub fn silent_judge(sheets: &[Sheet]) -> Option<String> {
     let places = || {
         let sheets = sheets.iter();
         sheets.flat_map(|sheet| {
@@ -122,7 +122,7 @@ pub fn silent_judge_warning(sheets: &[Sheet]) -> Option<String> {
         let (other, theirs) = places().find(is_wider)?;
         Some(format!(
             "{} has scores only {place}, and {} {theirs}. If one judge scored both runs, one of them has the solver's claims \
-             instead, and the verdict is wrong: name the judge with --scorer, or match only its line with --score",
+             instead",
             sheet.name(),
             other.name()
         ))

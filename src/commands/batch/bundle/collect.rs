@@ -9,10 +9,11 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 use kagero_client::output::print_stderr;
 
-use super::words::{Words, is_shell};
+use super::words::Words;
 use super::{BIN, FILES, LIB, elf};
 use crate::plan::{PLAN_FILE, Plan};
 use crate::protocol::Writable;
+use crate::shell::is_shell;
 
 /// These need more than their libraries, so they come from an image.
 const INTERPRETERS: [&str; 9] = [

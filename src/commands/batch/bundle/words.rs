@@ -1,9 +1,9 @@
-//! Guesses which programs and files a command needs. It knows only the commonest syntax of the shell; `--send` names
-//! what it misses.
+//! Guesses which programs and files a command needs. `--send` names what it misses.
 
 use std::collections::BTreeSet;
-use std::mem::take;
 use std::path::{Component, Path, PathBuf};
+
+use crate::shell::{self, Script};
 
 /// After these words, and their options, comes another command.
 const PREFIXES: &str =
@@ -42,26 +42,12 @@ fn resolve(folder: &Path, word: &str) -> Option<PathBuf> {
     Some(path)
 }
 
-pub fn is_shell(program: &str) -> bool {
-    is_among(
-        program.rsplit('/').next().unwrap_or(program),
-        "sh bash dash",
-    )
-}
-
-/// Whether the word after these two is a line for the shell, as after `sh -c` or `bash -ec`.
-pub fn takes_line(program: &str, flag: &str) -> bool {
-    is_shell(program) && flag.starts_with('-') && flag.ends_with('c')
-}
-
 impl Words {
     /// Adds a simple command.
     pub fn add_command(&mut self, words: &[String]) {
         let mut expects_program = true;
         for (index, word) in words.iter().enumerate() {
-            if let [.., shell, flag] = &words[..index]
-                && takes_line(shell, flag)
-            {
+            if shell::line_follows(&words[..index]) && !word.starts_with(['-', '+']) {
                 self.add_script(word);
             } else if !expects_program
                 || word.contains('=')
@@ -112,48 +98,16 @@ impl Words {
         folders.into_iter().map(seen_from).collect()
     }
 
-    pub fn add_script(&mut self, script: &str) {
-        self.add_until(None, &mut script.chars().chain(['\n']));
-    }
-
-    /// Reads commands up to the character that ends a substitution or a subshell.
-    fn add_until(&mut self, end: Option<char>, mut text: &mut dyn Iterator<Item = char>) {
-        let (mut command, mut word) = (Vec::new(), String::new());
-        let (mut quote, mut redirection) = (None, None);
-        while let Some(c) = text.next() {
-            let is_end = quote.is_none() && Some(c) == end;
-            match c {
-                _ if quote == Some(c) => quote = None,
-                _ if quote == Some('\'') => word.push(c),
-                '\\' => word.extend(text.next().filter(|c| *c != '\n')),
-                '`' if !is_end => self.add_until(Some('`'), text),
-                '(' if quote.is_none() || word.ends_with('$') => self.add_until(Some(')'), text),
-                _ if quote.is_some() => word.push(c),
-                '\'' | '"' => quote = Some(c),
-                '#' if word.is_empty() => {
-                    (&mut text).find(|c| *c == '\n');
-                    self.add_command(&take(&mut command));
-                }
-                '&' if redirection.is_some() && word.is_empty() => {}
-                ' ' | '\t' | '<' | '>' | '\n' | ';' | '|' | '&' | ')' | '`' => {
-                    if !word.is_empty() {
-                        match redirection.take() {
-                            Some('>') => self.outputs.push(take(&mut word)),
-                            Some(_) => self.arguments.push(take(&mut word)),
-                            None => command.push(take(&mut word)),
-                        }
-                    }
-                    match c {
-                        ' ' | '\t' => {}
-                        '<' | '>' => redirection = Some(c),
-                        _ => self.add_command(&take(&mut command)),
-                    }
-                }
-                _ => word.push(c),
-            }
-            if is_end {
-                return;
-            }
+    pub fn add_script(&mut self, line: &str) {
+        let script = Script::read(line);
+        for command in script.commands {
+            self.arguments.extend(command.inputs);
+            self.outputs.extend(command.outputs);
+            self.add_command(&command.words);
+        }
+        // A shell may read it.
+        for document in &script.documents {
+            self.add_script(document);
         }
     }
 }

@@ -3,10 +3,10 @@
 //! The shell reports only a pipeline's last exit code. Not every `sh` has `pipefail`, and that option also fails a writer
 //! whose reader has had enough. So each such command gets a trap, which notes its exit code in a file.
 
-use std::mem::take;
-use std::ops::Range;
 use std::path::Path;
 use std::{fs, io};
+
+use crate::shell::Script;
 
 /// Names the file for the exit codes.
 pub const VARIABLE: &str = "KAGERO_PIPE_CODES";
@@ -21,16 +21,14 @@ const ANSWERS: [(&str, i32); 6] = [
     ("cmp", 1),
     ("timeout", 124),
 ];
-/// Each stands before those with which it begins.
-const OPERATORS: [&str; 21] = [
-    "\\\n", "<<<", "<<", ">&", "<&", "&>", ">|", "|&", "&&", "||", ";;", "|", "&", ";", "(", ")",
-    "<", ">", " ", "\t", "\n",
-];
 
-/// The line with the traps, or `None` if it has no pipeline.
+/// The line with the traps, or `None` if it has no pipeline or checks its pipelines itself.
 pub fn trapped(line: &str) -> Option<String> {
+    if line.contains("PIPESTATUS") {
+        return None;
+    }
     let mut edits = Vec::new();
-    for writer in writers(line) {
+    for writer in Script::read(line).writers {
         let command = &line[writer.clone()];
         // In a pipeline, `exec` only saves the process that has the traps.
         let exec = if command.starts_with("exec ") { 5 } else { 0 };
@@ -72,134 +70,32 @@ pub fn take_failure(file: &Path) -> io::Result<Option<i32>> {
     Ok(codes.lines().find_map(|code| code.parse().ok()))
 }
 
-/// A list of commands: the whole line, or the inside of a compound command.
-#[derive(Default)]
-struct List {
-    /// Where the present command began. `None` before its first word.
-    command: Option<usize>,
-    part: Part,
-}
-
-#[derive(Clone, Copy, Default, PartialEq)]
-enum Part {
-    #[default]
-    Commands,
-    /// Between `for` and `do`.
-    LoopHead,
-    /// Before a `)` of `case`, where `|` and `)` mean something else.
-    Pattern,
-}
-
-/// Whether the text begins with a token whose syntax this file does not know. Most of these only bash has.
-fn is_unknown(text: &str, token: &str) -> bool {
-    let after = &text[token.len()..];
-    let is_word = !OPERATORS.contains(&token);
-    ["[[", "((", ";&", ";;&"]
-        .iter()
-        .any(|it| text.starts_with(it))
-        || token == "function"
-        || is_word && after.starts_with('(') && !after.starts_with("()")
-        || token.contains("$'") && token.contains("\\'")
-        || token.contains("$(") && token.contains("case ")
-}
-
-/// The commands whose output a `|` takes, up to the first unknown syntax or here-document. The shell ignores the exit
-/// codes of `$(…)` in most places, so those are not searched.
-fn writers(line: &str) -> Vec<Range<usize>> {
-    let (mut found, mut outer, mut list) = (Vec::new(), Vec::new(), List::default());
-    let (mut at, mut has_document, mut follows_compound) = (0, false, false);
-    // Such a line checks its pipelines itself.
-    while at < line.len() && !line.contains("PIPESTATUS") {
-        let (start, token) = (at, token(&line[at..]));
-        at += token.len();
-        if [" ", "\t", "\\\n"].contains(&token) || token.starts_with('#') {
-            continue;
-        }
-        if is_unknown(&line[start..], token) || has_document && token == "\n" {
-            break;
-        }
-        has_document |= token == "<<";
-        let may_be_keyword = take(&mut follows_compound) || list.command.is_none();
-        let closes = match list.part {
-            Part::Pattern => token == "esac",
-            _ => token == ")" || may_be_keyword && ["fi", "done", "esac", "}"].contains(&token),
-        };
-        match (list.part, token) {
-            _ if closes => {
-                (list, follows_compound) = (outer.pop().unwrap_or_default(), true);
-                // A function's body follows its `()` as a command of its own.
-                if line[..start].trim_end().ends_with('(') {
-                    list.command = None;
-                }
-            }
-            (Part::Pattern, ")") | (Part::LoopHead, "do") => list = List::default(),
-            (Part::Pattern | Part::LoopHead, _) => {}
-            (_, ";;") => (list.command, list.part) = (None, Part::Pattern),
-            (_, "|" | "|&") => found.extend(list.command.take().map(|command| command..start)),
-            (_, ";" | "&" | "&&" | "||" | "\n") => list.command = None,
-            (_, "then" | "elif" | "else" | "do" | "!") if may_be_keyword => list.command = None,
-            _ => {
-                list.command.get_or_insert(start);
-                let part = match token {
-                    "(" => Part::Commands,
-                    "if" | "while" | "until" | "{" if may_be_keyword => Part::Commands,
-                    "for" if may_be_keyword => Part::LoopHead,
-                    "case" if may_be_keyword => Part::Pattern,
-                    _ => continue,
-                };
-                outer.push(take(&mut list));
-                list.part = part;
-            }
-        }
-    }
-    found
-}
-
-/// The operator, blank, comment or word with which the text begins.
-fn token(text: &str) -> &str {
-    if text.starts_with('#') {
-        return text.lines().next().unwrap_or(text);
-    }
-    let operator = OPERATORS.into_iter().find(|one| text.starts_with(one));
-    operator
-        .unwrap_or_else(|| &text[..unquoted(text.as_bytes(), 0, b"|&;()<> \t\n").min(text.len())])
-}
-
-/// The position of the first of `ends` from `at` on, outside of quotes and substitutions.
-fn unquoted(text: &[u8], mut at: usize, ends: &[u8]) -> usize {
-    let is_in_quotes = ends == b"\"";
-    while let Some(byte) = text.get(at).filter(|byte| !ends.contains(byte)) {
-        at = match (byte, text.get(at + 1)) {
-            (b'\\', _) => at + 1,
-            (b'\'', _) if !is_in_quotes => {
-                at + 1
-                    + text[at + 1..]
-                        .iter()
-                        .take_while(|one| **one != b'\'')
-                        .count()
-            }
-            (b'"', _) => unquoted(text, at + 1, b"\""),
-            (b'`', _) => unquoted(text, at + 1, b"`"),
-            (b'$', Some(b'(')) => unquoted(text, at + 2, b")"),
-            (b'$', Some(b'{')) => unquoted(text, at + 2, b"}"),
-            (b'(', _) if !is_in_quotes => unquoted(text, at + 1, b")"),
-            _ => at,
-        } + 1;
-    }
-    at
-}
-
 #[cfg(test)]
 mod tests {
     use std::process::Command;
 
     use super::*;
 
-    #[test]
-    fn a_line_does_the_same_and_its_failed_writer_is_noticed() {
+    /// Each line must do the same with the traps, and they must note that exit code.
+    fn check(shells: &[&str], lines: &[(&str, Option<i32>)]) {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("codes");
-        for (line, expected) in [
+        for (line, expected) in lines.iter().copied() {
+            for shell in shells {
+                let [before, after] = [line, &trapped(line).expect(line)].map(|line| {
+                    let mut command = Command::new(shell);
+                    let output = command.args(["-c", line]).env(VARIABLE, &file).output();
+                    output.map(|it| (it.status, it.stdout)).unwrap()
+                });
+                assert_eq!(before, after, "{shell}: {line}");
+                assert_eq!(take_failure(&file).unwrap(), expected, "{shell}: {line}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_line_does_the_same_and_its_failed_writer_is_noticed() {
+        let lines = [
             ("echo é|cat", None),
             ("yes | head -1", None),
             ("set -e; false && :; echo $? | cat", None),
@@ -234,32 +130,51 @@ mod tests {
                 None,
             ),
             ("exit 8 | cat <<END\na | b\nEND", Some(8)),
-        ] {
-            for shell in ["sh", "bash"] {
-                let [before, after] = [line, &trapped(line).unwrap()].map(|line| {
-                    let mut command = Command::new(shell);
-                    let output = command.args(["-c", line]).env(VARIABLE, &file).output();
-                    output.map(|it| (it.status, it.stdout)).unwrap()
-                });
-                assert_eq!(before, after, "{shell}: {line}");
-                assert_eq!(take_failure(&file).unwrap(), expected, "{shell}: {line}");
-            }
-        }
+            ("cat <<END\nit's a | b\nEND\nexit 8 | cat", Some(8)),
+            (
+                "cat <<-'A' <<B\n\t$(a | b)\n\tA\n$(exit 8 | cat)\nB",
+                Some(8),
+            ),
+            ("echo \"Score = $(exit 3 | wc -l)\"", Some(3)),
+            (r#"echo "`echo \"a|b\"; echo \`exit 3 | wc -l\``""#, Some(3)),
+            ("echo $(case a in a|b) exit 3 | cat;; esac)", Some(3)),
+            ("for i in a do b; do 2>&1 exit 3 | cat; done", Some(3)),
+            ("((exit 3) | cat)", Some(3)),
+        ];
+        check(&["sh", "bash"], &lines);
+    }
+
+    #[test]
+    fn a_failed_writer_is_noticed_after_syntax_that_only_bash_has() {
+        let lines = [
+            "[[ a =~ ^(a|b)$ && ( a < b || b ) ]] && exit 3 | cat",
+            "(( x = (1 | 2) << 1 )); echo $x $[1|2]; exit 3 | cat",
+            "for ((i = 0; i < (1|2); i++)); do exit 3 | cat; done",
+            "for i in a; { exit 3; } | cat",
+            "function f { exit 3 | cat; }; function g() { f; }; g",
+            r"echo $'it\'s | x'; exit 3 | cat",
+            "case a in a) ;& b|c) echo b ;;& *) exit 3 | cat; esac",
+            "shopt -s extglob\necho @(a|b); case a in +(a|b)) exit 3 | cat;; esac",
+            "a=(1 '|' 2); echo ${a[1]}; exit 3 | cat",
+            "cat <(exit 3 | cat) < <(echo a)",
+            "time { exit 3; } |& cat >/dev/null",
+            "exit 3 &>/dev/null <<<a | cat",
+        ];
+        check(&["bash"], &lines.map(|line| (line, Some(3))));
+    }
+
+    #[test]
+    fn a_line_without_a_pipeline_stays_as_it_is() {
         for line in [
             "a || b '|' >| c",
             "[[ a =~ ^(a|b)$ ]]",
             "(( x = 1 | 2 ))",
-            "function f { a | b; }",
             r"echo $'it\'s | x'",
             "case a in a) ;& b|c) ;; esac",
             "ls @(a|b)",
             "a | b; echo $PIPESTATUS",
         ] {
             assert_eq!(trapped(line), None, "{line}");
-        }
-        for writer in ["a &>/dev/stdout ", "a <<<3 "] {
-            let whole = 0..writer.len();
-            assert_eq!(writers(&format!("{writer}| b")), [whole]);
         }
     }
 }

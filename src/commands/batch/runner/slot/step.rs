@@ -25,6 +25,7 @@ use crate::results::explain;
 use crate::runner::KILLED_DELAY;
 use crate::runner::workspace::Workspace;
 use crate::score::{self, Decision, ScorePattern};
+use crate::shell;
 
 /// What `{}` stands for. The case's own name would need quoting in a shell's line.
 const INPUT_FILE: &str = "kagero-input";
@@ -193,12 +194,12 @@ impl<'a> Bench<'a> {
     }
 
     fn solver(&self, case: &Case) -> anyhow::Result<Command> {
-        let words = self.launcher.setup.command.split_first();
-        let (program, arguments) = words.context("the command is empty")?;
+        let words = &self.launcher.setup.command;
+        let program = words.first().context("the command is empty")?;
         let mut command = self.command(program, case, in_memory(&case.input)?);
-        for (index, word) in arguments.iter().enumerate() {
+        for (index, word) in words.iter().enumerate().skip(1) {
             let word = self.filled(word, case)?;
-            let is_line = index == 1 && bundle::takes_line(program, &arguments[0]);
+            let is_line = shell::line_follows(&words[..index]);
             let trapped = is_line.then(|| pipes::trapped(&word)).flatten();
             command.arg(trapped.unwrap_or(word));
         }

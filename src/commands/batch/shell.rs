@@ -1,0 +1,439 @@
+//! Reads a line for `sh` or `bash`: which commands it has, and which of them write into a pipe.
+//!
+//! Nothing is expanded, and no syntax is refused: that is left to the shell.
+
+use std::mem::take;
+use std::ops::Range;
+
+/// Each stands before those with which it begins.
+const OPERATORS: [&str; 24] = [
+    "<<<", "<<-", "<<", "<&", "<>", "<", "&>>", "&>", ">>", ">&", ">|", ">", "|&", "||", "|", "&&",
+    "&", ";;&", ";;", ";&", ";", "(", ")", "\n",
+];
+/// What ends an arm of `case`.
+const ARM_ENDS: [&str; 4] = [";;", ";&", ";;&", "esac"];
+
+/// A simple command, or the head of `for`, `case` or `[[`. Quotes are removed, and a substitution reads as `$`.
+#[derive(Debug, Default, PartialEq)]
+pub struct Command {
+    pub words: Vec<String>,
+    /// The targets of `<`.
+    pub inputs: Vec<String>,
+    /// The targets of `>`.
+    pub outputs: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct Script {
+    /// A substitution's commands come before the command that has it.
+    pub commands: Vec<Command>,
+    /// The texts of the here-documents.
+    pub documents: Vec<String>,
+    /// Where the commands stand whose output a `|` takes.
+    pub writers: Vec<Range<usize>>,
+}
+
+impl Script {
+    pub fn read(line: &str) -> Self {
+        let mut reader = Reader::new(line);
+        reader.list(&[]);
+        reader.script
+    }
+}
+
+pub fn is_shell(program: &str) -> bool {
+    let name = program.rsplit('/').next();
+    matches!(name, Some("sh" | "bash" | "dash"))
+}
+
+/// Whether the word after these is a line for the shell, as after `sh -c` or `timeout 5 bash -o pipefail -ec`.
+pub fn line_follows(words: &[String]) -> bool {
+    let Some(shell) = words.iter().rposition(|word| is_shell(word)) else {
+        return false;
+    };
+    let (mut options, mut takes_line) = (words[shell + 1..].iter(), false);
+    while let Some(option) = options.next() {
+        let is_short = !option.starts_with("--");
+        let lacks_value = is_short && option.ends_with(['o', 'O']) && options.next().is_none();
+        if !option.starts_with(['-', '+']) || lacks_value {
+            return false;
+        }
+        takes_line |= is_short && option.contains('c');
+    }
+    takes_line
+}
+
+/// A here-document whose text begins on the next line.
+struct Document {
+    delimiter: String,
+    strips_tabs: bool,
+    is_expanded: bool,
+}
+
+struct Token<'a> {
+    /// As it is written, so that a quoted `"if"` or `'|'` is no keyword or operator.
+    raw: &'a str,
+    start: usize,
+    /// `None` for an operator.
+    word: Option<String>,
+}
+
+struct Reader<'a> {
+    text: &'a str,
+    at: usize,
+    awaited: Vec<Document>,
+    script: Script,
+}
+
+/// The commands.
+impl<'a> Reader<'a> {
+    fn new(text: &'a str) -> Self {
+        Self {
+            text,
+            at: 0,
+            awaited: Vec::new(),
+            script: Script::default(),
+        }
+    }
+
+    /// Reads commands up to one of `ends`, and returns that one.
+    fn list(&mut self, ends: &[&str]) -> Option<&'a str> {
+        let (mut command, mut start) = (Command::default(), None);
+        let end = loop {
+            let Some(token) = self.token() else {
+                break None;
+            };
+            let is_prefix = |word: &String| ["time", "-p", "coproc"].contains(&&**word);
+            let is_first = command.words.iter().all(is_prefix);
+            match token.raw {
+                raw if ends.contains(&raw) && (is_first || token.word.is_none()) => {
+                    break Some(raw);
+                }
+                "|" | "|&" => {
+                    let writer = start.take().map(|start| start..token.start);
+                    self.script.writers.extend(writer);
+                }
+                ";" | "&" | "&&" | "||" | "\n" => start = None,
+                "then" | "elif" | "else" | "do" | "!" if is_first => start = None,
+                // A function's body follows its name as a command of its own.
+                "function" if is_first => drop(self.token()),
+                "(" if self.rest().trim_start().starts_with(')') => {
+                    self.token();
+                    (command, start) = (Command::default(), None);
+                }
+                _ => {
+                    start.get_or_insert(token.start);
+                    if !(is_first && self.compound(token.raw)) {
+                        self.add(token, &mut command);
+                    }
+                    continue;
+                }
+            }
+            self.finish(take(&mut command));
+        };
+        self.finish(command);
+        end
+    }
+
+    fn finish(&mut self, command: Command) {
+        if command != Command::default() {
+            self.script.commands.push(command);
+        }
+    }
+
+    /// Adds a word or a redirection.
+    fn add(&mut self, token: Token, command: &mut Command) {
+        match (token.word, token.raw) {
+            (Some(_), raw) if raw.parse::<u8>().is_ok() && self.rest().starts_with(['<', '>']) => {}
+            (Some(word), _) => command.words.push(word),
+            // An array or a pattern, as in `a=(1 2)` or `ls @(a|b)`.
+            (None, "(") => command.words.extend(self.words_until(&[")"])),
+            (None, "<<" | "<<-") => {
+                let document = self.token().map(|delimiter| Document {
+                    strips_tabs: token.raw == "<<-",
+                    is_expanded: !delimiter.raw.contains(['\'', '"', '\\']),
+                    delimiter: delimiter.word.unwrap_or_default(),
+                });
+                self.awaited.extend(document);
+            }
+            (None, raw) if raw.starts_with('<') => command.inputs.extend(self.next_word()),
+            (None, raw) if raw.contains('>') => command.outputs.extend(self.next_word()),
+            (None, _) => {}
+        }
+    }
+
+    /// Reads the rest of the compound command that begins with `keyword`, if one does.
+    fn compound(&mut self, keyword: &str) -> bool {
+        let end = match keyword {
+            "(" if self.arithmetic() => return true,
+            "(" => ")",
+            "{" => "}",
+            "if" => "fi",
+            "while" | "until" => "done",
+            "for" | "select" => self.loop_head(),
+            "case" => {
+                self.head(keyword, &["in"]);
+                while self.patterns() && self.list(&ARM_ENDS) != Some("esac") {}
+                return true;
+            }
+            "[[" => {
+                self.head(keyword, &["]]"]);
+                return true;
+            }
+            _ => return false,
+        };
+        self.list(&[end]);
+        true
+    }
+
+    fn head(&mut self, keyword: &str, ends: &[&str]) {
+        let mut command = Command::default();
+        command.words.push(keyword.to_owned());
+        command.words.extend(self.words_until(ends));
+        self.finish(command);
+    }
+
+    /// Reads up to the loop's body, and returns the word that ends it.
+    fn loop_head(&mut self) -> &'static str {
+        if self.token().is_some_and(|name| name.raw == "(") {
+            self.arithmetic();
+        }
+        loop {
+            match self.token().map(|token| token.raw) {
+                Some("in") => self.head("for", &[";", "\n"]),
+                Some(";" | "\n") => {}
+                Some("{") => return "}",
+                _ => return "done",
+            }
+        }
+    }
+
+    /// Reads the patterns of an arm of `case`. Returns whether there is another arm.
+    fn patterns(&mut self) -> bool {
+        loop {
+            match self.token().map(|token| token.raw) {
+                Some("\n") => {}
+                Some("esac") | None => return false,
+                Some(_) => break,
+            }
+        }
+        self.words_until(&[")"]);
+        true
+    }
+
+    /// Reads words where operators have no effect, up to one of `ends` outside of parentheses.
+    fn words_until(&mut self, ends: &[&str]) -> Vec<String> {
+        let mut words = Vec::new();
+        while let Some(token) = self.token().filter(|token| !ends.contains(&token.raw)) {
+            match token.raw {
+                "(" => words.extend(self.words_until(&[")"])),
+                _ => words.extend(token.word),
+            }
+        }
+        words
+    }
+
+    /// Reads the texts of the here-documents that the last line has announced.
+    fn documents(&mut self) {
+        for document in take(&mut self.awaited) {
+            let (start, mut end) = (self.at, self.at);
+            for line in self.rest().split_inclusive('\n') {
+                self.at += line.len();
+                let is_stripped = |c| c == '\t' && document.strips_tabs;
+                if line.trim_end_matches('\n').trim_start_matches(is_stripped) == document.delimiter
+                {
+                    break;
+                }
+                end = self.at;
+            }
+            let text = &self.text[start..end];
+            self.script.documents.push(text.to_owned());
+            if document.is_expanded {
+                let mut inner = Reader::new(text);
+                inner.quoted(None, &mut String::new());
+                self.adopt(inner.script, |at| start + at);
+            }
+        }
+    }
+
+    /// Takes over what another reader has found. `place` turns a position in its text into one in ours.
+    fn adopt(&mut self, inner: Script, place: impl Fn(usize) -> usize) {
+        let writers = inner.writers.into_iter();
+        let writers = writers.map(|writer| place(writer.start)..place(writer.end));
+        self.script.writers.extend(writers);
+        self.script.commands.extend(inner.commands);
+        self.script.documents.extend(inner.documents);
+    }
+}
+
+/// The words.
+impl<'a> Reader<'a> {
+    fn rest(&self) -> &'a str {
+        &self.text[self.at..]
+    }
+
+    fn skip(&mut self, text: &str) -> bool {
+        let is_next = self.rest().starts_with(text);
+        self.at += if is_next { text.len() } else { 0 };
+        is_next
+    }
+
+    /// The next character, unless it is `end`.
+    fn next_before(&mut self, end: Option<char>) -> Option<char> {
+        let next = self.rest().chars().next()?;
+        self.at += next.len_utf8();
+        (Some(next) != end).then_some(next)
+    }
+
+    fn token(&mut self) -> Option<Token<'a>> {
+        while self.skip(" ") || self.skip("\t") || self.skip("\\\n") {}
+        if self.rest().starts_with('#') {
+            self.at += self.rest().find('\n').unwrap_or(self.rest().len());
+        }
+        let start = self.at;
+        let mut word = String::new();
+        if self.skip("<(") || self.skip(">(") {
+            self.substitution(&mut word);
+        } else if let Some(raw) = OPERATORS.into_iter().find(|one| self.skip(one)) {
+            if raw == "\n" {
+                self.documents();
+            }
+            let word = None;
+            return Some(Token { raw, start, word });
+        }
+        while !self.rest().starts_with(|c| "|&;()<> \t\n".contains(c))
+            && let Some(next) = self.next_before(None)
+        {
+            self.unquoted(next, &mut word);
+        }
+        let (raw, word) = (&self.text[start..self.at], Some(word));
+        (!raw.is_empty()).then_some(Token { raw, start, word })
+    }
+
+    fn next_word(&mut self) -> Option<String> {
+        self.token()?.word
+    }
+
+    /// Reads what begins with `first` outside of quotes.
+    fn unquoted(&mut self, first: char, word: &mut String) {
+        match first {
+            '\'' => word.extend(std::iter::from_fn(|| self.next_before(Some('\'')))),
+            '"' => self.quoted(Some('"'), word),
+            '$' if self.skip("'") => {
+                while let Some(next) = self.next_before(Some('\'')) {
+                    let escaped = (next == '\\').then(|| self.next_before(None));
+                    word.extend(escaped.unwrap_or(Some(next)));
+                }
+            }
+            _ => self.expansion(first, false, word),
+        }
+    }
+
+    /// Reads the inside of double quotes, or a here-document.
+    fn quoted(&mut self, end: Option<char>, word: &mut String) {
+        while let Some(next) = self.next_before(end) {
+            self.expansion(next, true, word);
+        }
+    }
+
+    /// Reads an escape, a substitution or a plain character.
+    fn expansion(&mut self, first: char, is_quoted: bool, word: &mut String) {
+        match first {
+            '\\' => word.extend(self.next_before(Some('\n'))),
+            '`' => self.backquoted(is_quoted, word),
+            '$' if self.skip("(") => self.substitution(word),
+            '$' if self.skip("{") => self.bracketed('}', is_quoted, word),
+            '$' if self.skip("[") => self.bracketed(']', is_quoted, word),
+            _ => word.push(first),
+        }
+    }
+
+    /// Reads the rest of `${…}` or of arithmetic.
+    fn bracketed(&mut self, end: char, is_quoted: bool, word: &mut String) {
+        word.push('$');
+        let inside = &mut String::new();
+        while let Some(next) = self.next_before(Some(end)) {
+            match (next, end) {
+                ('(', ')') | ('[', ']') => self.bracketed(end, is_quoted, inside),
+                ('\'', _) if is_quoted => {}
+                _ => self.unquoted(next, inside),
+            }
+        }
+    }
+
+    /// After a `(`, reads the rest of `((…))`, if that is what follows. `((a) | b)` has two subshells instead.
+    fn arithmetic(&mut self) -> bool {
+        let mut depth = 0;
+        let closes = |c| {
+            depth += i32::from(c == '(') - i32::from(c == ')');
+            depth == 0
+        };
+        let after = self.rest().split_once(closes);
+        let is_arithmetic =
+            after.is_some_and(|(_, after)| after.starts_with(')')) && self.skip("(");
+        if is_arithmetic {
+            self.bracketed(')', false, &mut String::new());
+            self.skip(")");
+        }
+        is_arithmetic
+    }
+
+    /// Reads what follows `$(`.
+    fn substitution(&mut self, word: &mut String) {
+        word.push('$');
+        let outer = take(&mut self.awaited);
+        if !self.arithmetic() {
+            self.list(&[")"]);
+        }
+        self.awaited = outer;
+    }
+
+    /// The shell removes one level of escapes before it reads the commands between backquotes.
+    fn backquoted(&mut self, is_quoted: bool, word: &mut String) {
+        word.push('$');
+        let (mut text, mut places) = (String::new(), vec![self.at]);
+        while let Some(mut next) = self.next_before(Some('`')) {
+            let is_special = |c| "$`\\".contains(c) || is_quoted && c == '"';
+            if next == '\\' && self.rest().starts_with(is_special) {
+                next = self.next_before(None).unwrap_or(next);
+            }
+            text.push(next);
+            places.resize(text.len() + 1, self.at);
+        }
+        self.adopt(Script::read(&text), |at| places[at]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_follows_a_shells_options() {
+        for (words, expected) in [
+            ("sh -c", true),
+            ("timeout 5 /bin/bash --norc -o pipefail -ec", true),
+            ("bash -c -e", true),
+            ("bash -c -o", false),
+            ("sh -c line", false),
+            ("sh script -c", false),
+            ("bash --norc", false),
+            ("python3 -c", false),
+        ] {
+            let words: Vec<_> = words.split(' ').map(str::to_owned).collect();
+            assert_eq!(line_follows(&words), expected, "{words:?}");
+        }
+    }
+
+    #[test]
+    fn a_line_that_ends_anywhere_is_read() {
+        let line = "for i in \"é$(a|`b|\\`é|é\\``)\"; do case $'\\'' in (a|b) ((1|${a:-é})) | c <<-E;;\n\t$(é|b)\nE\nesac; done";
+        for (at, _) in line.char_indices() {
+            for part in [&line[..at], &line[at..]] {
+                let mut writers = Script::read(part).writers.into_iter();
+                assert!(writers.all(|writer| part.get(writer).is_some()), "{part}");
+            }
+        }
+        assert_eq!(Script::read(line).writers.len(), 5);
+    }
+}
