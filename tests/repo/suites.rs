@@ -217,6 +217,10 @@ fn a_pass_with_an_older_program_does_not_hold_for_this_commit() {
     };
     run_with_it();
     checkout.assert_changed("", "no suite needs to run");
+    checkout.write("tests/story", "no part of the program");
+    checkout.commit();
+    run_with_it();
+    checkout.assert_changed("", "no suite needs to run");
     checkout.write("code/lib.rs", "newer");
     checkout.commit();
     run_with_it();

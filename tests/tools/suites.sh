@@ -65,22 +65,22 @@ note() {
   ) 9>>"$record" || echo "the run of $1 is not noted: $record cannot be written" >&2
 }
 
-# The commit that a suite tests. The default suites build their own programs; the others may be given one in $KAGERO.
-tested_commit() {
-  local commit=HEAD
-  if [[ -n "${KAGERO:-}" ]] && ! grep -qxF "$1" <(suites_of default); then
-    [[ "$("$KAGERO" version)" =~ commit\ ([0-9a-f]+) ]] || return
-    commit="${BASH_REMATCH[1]}"
-  fi
-  git rev-parse --quiet --verify --short=12 "$commit^{commit}"
+# tests_head SUITE: whether it tests today's commit. The default suites build their own programs. The others may be given one in
+# $KAGERO, which must be built from the files that they guard; only `tests` and `sim` are no part of that program.
+tests_head() {
+  local files
+  is_unchanged "$1" HEAD || return
+  [[ -n "${KAGERO:-}" ]] && ! grep -qxF "$1" <(suites_of default) || return 0
+  [[ "$("$KAGERO" version)" =~ commit\ ([0-9a-f]+) ]] && files="$(changes "$1" "${BASH_REMATCH[1]}")" || return
+  ! grep -qvE '^(tests/|sim/|$)' <<<"$files"
 }
 
 # Programs are built once for several suites, so a pass holds only for files that are the same from the run's start to its end.
 declare -A commit_of
 note_tested_commits() {
-  local suite commit
+  local suite
   for suite; do
-    if commit="$(tested_commit "$suite" 2>/dev/null)" && is_unchanged "$suite" "$commit"; then commit_of[$suite]=$commit; fi
+    if tests_head "$suite" 2>/dev/null; then commit_of[$suite]="$(git rev-parse --short=12 HEAD)"; fi
   done
 }
 
