@@ -15,6 +15,7 @@ use ring::digest;
 
 pub use self::collect::inside;
 use self::collect::{Contents, is_executable};
+pub use self::words::Words;
 use crate::plan::{Plan, short_hex};
 use crate::protocol::Writable;
 

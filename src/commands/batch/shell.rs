@@ -29,8 +29,15 @@ pub struct Script {
     pub commands: Vec<Command>,
     /// The texts of the here-documents.
     pub documents: Vec<String>,
-    /// Where the commands stand whose output a `|` takes.
-    pub writers: Vec<Range<usize>>,
+    pub writers: Vec<Writer>,
+}
+
+/// A command whose output a `|` takes.
+#[derive(Debug)]
+pub struct Writer {
+    pub place: Range<usize>,
+    /// A compound command has none.
+    pub words: Vec<String>,
 }
 
 impl Script {
@@ -110,7 +117,10 @@ impl<'a> Reader<'a> {
                     break Some(raw);
                 }
                 "|" | "|&" => {
-                    let writer = start.take().map(|start| start..token.start);
+                    let writer = start.take().map(|start| Writer {
+                        place: start..token.start,
+                        words: command.words.clone(),
+                    });
                     self.script.writers.extend(writer);
                 }
                 ";" | "&" | "&&" | "||" | "\n" => start = None,
@@ -259,7 +269,10 @@ impl<'a> Reader<'a> {
     /// Takes over what another reader has found. `place` turns a position in its text into one in ours.
     fn adopt(&mut self, inner: Script, place: impl Fn(usize) -> usize) {
         let writers = inner.writers.into_iter();
-        let writers = writers.map(|writer| place(writer.start)..place(writer.end));
+        let writers = writers.map(|writer| Writer {
+            place: place(writer.place.start)..place(writer.place.end),
+            words: writer.words,
+        });
         self.script.writers.extend(writers);
         self.script.commands.extend(inner.commands);
         self.script.documents.extend(inner.documents);
@@ -355,7 +368,8 @@ impl<'a> Reader<'a> {
         while let Some(next) = self.next_before(Some(end)) {
             match (next, end) {
                 ('(', ')') | ('[', ']') => self.bracketed(end, is_quoted, inside),
-                ('\'', _) if is_quoted => {}
+                // Between double quotes, a single quote has its effect only in a pattern.
+                ('\'', _) if is_quoted && !inside.contains(['#', '%', '/']) => {}
                 _ => self.unquoted(next, inside),
             }
         }
@@ -363,17 +377,15 @@ impl<'a> Reader<'a> {
 
     /// After a `(`, reads the rest of `((…))`, if that is what follows. `((a) | b)` has two subshells instead.
     fn arithmetic(&mut self) -> bool {
-        let mut depth = 0;
-        let closes = |c| {
-            depth += i32::from(c == '(') - i32::from(c == ')');
-            depth == 0
-        };
-        let after = self.rest().split_once(closes);
-        let is_arithmetic =
-            after.is_some_and(|(_, after)| after.starts_with(')')) && self.skip("(");
+        let (start, mut inner) = (self.at, Reader::new(self.rest()));
+        if !inner.skip("(") {
+            return false;
+        }
+        inner.bracketed(')', false, &mut String::new());
+        let is_arithmetic = inner.skip(")");
         if is_arithmetic {
-            self.bracketed(')', false, &mut String::new());
-            self.skip(")");
+            self.at += inner.at;
+            self.adopt(inner.script, |at| start + at);
         }
         is_arithmetic
     }
@@ -431,7 +443,10 @@ mod tests {
         for (at, _) in line.char_indices() {
             for part in [&line[..at], &line[at..]] {
                 let mut writers = Script::read(part).writers.into_iter();
-                assert!(writers.all(|writer| part.get(writer).is_some()), "{part}");
+                assert!(
+                    writers.all(|writer| part.get(writer.place).is_some()),
+                    "{part}"
+                );
             }
         }
         assert_eq!(Script::read(line).writers.len(), 5);

@@ -6,7 +6,8 @@
 use std::path::Path;
 use std::{fs, io};
 
-use crate::shell::Script;
+use crate::bundle::Words;
+use crate::shell::{Script, Writer};
 
 /// Names the file for the exit codes.
 pub const VARIABLE: &str = "KAGERO_PIPE_CODES";
@@ -28,33 +29,40 @@ pub fn trapped(line: &str) -> Option<String> {
         return None;
     }
     let mut edits = Vec::new();
-    for writer in Script::read(line).writers {
-        let command = &line[writer.clone()];
-        // In a pipeline, `exec` only saves the process that has the traps.
-        let exec = if command.starts_with("exec ") { 5 } else { 0 };
-        let start = writer.start..writer.start + exec;
-        edits.push((start, format!("{{ {}; ", traps(&command[exec..]))));
-        edits.push((writer.end..writer.end, "; } ".to_owned()));
+    for Writer { place, words } in Script::read(line).writers {
+        // `exec` would replace the process that has the traps.
+        let has_exec = line[place.clone()].contains("exec");
+        let (open, close) = if has_exec { ("( ", " )") } else { ("", "") };
+        edits.push((place.start, format!("{{ {}; {open}", traps(&words))));
+        edits.push((place.end, format!("{close}; }} ")));
     }
-    edits.sort_by_key(|(range, _)| range.start);
+    edits.sort_by_key(|(at, _)| *at);
     let mut text = (!edits.is_empty()).then(|| line.to_owned())?;
-    for (range, replacement) in edits.into_iter().rev() {
-        text.replace_range(range, &replacement);
+    for (at, insertion) in edits.into_iter().rev() {
+        text.insert_str(at, &insertion);
     }
     Some(text)
 }
 
 /// What stands before a command. It leaves `$?` as it was.
-fn traps(command: &str) -> String {
-    let program = command.split_whitespace().find(|word| !word.contains('='));
-    let program = program.and_then(|path| path.rsplit('/').next());
-    let answer = ANSWERS.iter().find(|(name, _)| Some(*name) == program);
-    let answer = answer.map_or(0, |(_, code)| *code);
+fn traps(command: &[String]) -> String {
+    let mut words = Words::default();
+    words.add_command(command);
+    let runs = |name: &str| {
+        words
+            .programs
+            .iter()
+            .any(|path| Path::new(path).ends_with(name))
+    };
+    let answers = ANSWERS.into_iter().filter(|(name, _)| runs(name));
+    let harmless = answers.map(|(_, code)| code).chain([0, READER_LEFT]);
+    let harmless = Vec::from_iter(harmless.map(|code| code.to_string())).join("|");
     [
-        "kagero_code=$?".to_owned(),
+        // Inside `$(…)`, bash 5.2 loses the first `;` after a here-document. These two mean the same without it.
+        "kagero_code=$?; kagero_code=$kagero_code".to_owned(),
         // SIGPIPE may hit the shell while it reports a crash, as in `./solve 2>&1 | ./judge`.
         format!("trap 'exit $(($? > 128 ? $? : {READER_LEFT}))' PIPE"),
-        format!(r#"trap 'kagero_code=$?; case $kagero_code in 0|{answer}|{READER_LEFT}) ;; *) echo $kagero_code >>"${VARIABLE}";; esac' EXIT"#),
+        format!(r#"trap 'kagero_code=$?; case $kagero_code in {harmless}) ;; *) echo $kagero_code >>"${VARIABLE}";; esac' EXIT"#),
         "[ $kagero_code = 0 ] || (exit $kagero_code) && :".to_owned(),
     ]
     .join("; ")
@@ -140,6 +148,14 @@ mod tests {
             ("echo $(case a in a|b) exit 3 | cat;; esac)", Some(3)),
             ("for i in a do b; do 2>&1 exit 3 | cat; done", Some(3)),
             ("((exit 3) | cat)", Some(3)),
+            ("{ A=1 exec false; echo b; } | cat", Some(1)),
+            ("</dev/null env A=1 timeout 9 grep a | wc -l", None),
+            ("echo $(( $(echo a | grep -v -c '(') | 2 ))", None),
+            (r#"echo "${A#'"'}"; exit 3 | cat"#, Some(3)),
+            (
+                "a=$(cat <<E | sh -c 'cat; exit 3' | cat\na\nE\n); echo $a",
+                Some(3),
+            ),
         ];
         check(&["sh", "bash"], &lines);
     }
