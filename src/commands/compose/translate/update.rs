@@ -71,10 +71,16 @@ impl UpdateRules {
             monitor_seconds: update.get("monitor").seconds().unwrap_or(usual),
             start_seconds: starts.max().unwrap_or(0),
             is_awaited: members.iter().any(is_awaited),
-            must_start_first: owner.starts_first() == Some(true),
+            must_start_first: owner.starts_first == Some(true),
             stays: action.is_some_and(|action| action != "rollback"),
         }
     }
+}
+
+/// `None` if the service names no `order`.
+pub fn starts_first(service: &Field<'_>) -> Option<bool> {
+    let order = service.get("deploy").get("update_config").get("order");
+    Some(order.one_of(&["stop-first", "start-first"])? == "start-first")
 }
 
 impl<'a> Service<'a> {
@@ -82,15 +88,9 @@ impl<'a> Service<'a> {
         self.field.get("deploy").get("update_config")
     }
 
-    /// `None` if the file names no `order`.
-    fn starts_first(&self) -> Option<bool> {
-        let order = self.update_config().get("order");
-        Some(order.one_of(&["stop-first", "start-first"])? == "start-first")
-    }
-
     /// Whether the file lets it have what only one pod at a time can have: a lasting anonymous volume, or a host port.
     pub fn is_single(&self) -> bool {
-        self.replicas <= 1 && self.kind != Kind::DaemonSet && self.starts_first() != Some(true)
+        self.replicas <= 1 && self.kind != Kind::DaemonSet && self.starts_first != Some(true)
     }
 
     /// `publishNotReadyAddresses` for a Service that forwards connections. A single pod gets them also while it is
@@ -111,7 +111,7 @@ pub fn translate(members: &[Service<'_>], workload: &mut Value) {
     let (owner, rules) = (&members[0], UpdateRules::read(members));
     let has_site = members.iter().any(|it| !sites::ports(it).is_empty());
     let starts_first = owner
-        .starts_first()
+        .starts_first
         .unwrap_or_else(|| has_site && can_run_twice(workload));
     if rules != UpdateRules::default() {
         workload["metadata"]["annotations"][UPDATE_RULES] = json!(rules).to_string().into();
@@ -178,6 +178,19 @@ mod tests {
         let project = attempt(json!({"services": {"web": web}}), &[]).unwrap();
         let mut objects = project.objects.into_iter();
         objects.find(|it| key(it) == ("Deployment", "web")).unwrap()
+    }
+
+    #[test]
+    fn a_job_runs_without_its_update_config() {
+        let update = json!({"order": "stop-first", "parallelism": 1});
+        let deploy = json!({"mode": "replicated-job", "replicas": 2, "update_config": update});
+        let project = attempt(
+            json!({"services": {"job": {"image": "a", "deploy": deploy}}}),
+            &[],
+        );
+        let warnings = project.unwrap().warnings;
+        let paths = Vec::from_iter(warnings.iter().map(|warning| &*warning.path));
+        assert_eq!(paths, ["services.job.deploy.update_config.parallelism"]);
     }
 
     #[test]

@@ -56,6 +56,7 @@ pub struct Service<'a> {
     /// Whether another service is in its pod.
     pub shares_pod: bool,
     pub restart: Restart,
+    pub starts_first: Option<bool>,
 }
 
 impl<'a> Service<'a> {
@@ -103,6 +104,7 @@ impl<'a> Service<'a> {
             may_be_unready: has_health_check || shared.is_some(),
             shares_pod: shared.is_some(),
             restart: restart::read(&field),
+            starts_first: update::starts_first(&field),
             field,
             kind,
             replicas,
