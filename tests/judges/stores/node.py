@@ -1,5 +1,6 @@
 """A real node with an object store, and the story that uses each of its calls."""
 
+import json
 import os
 import subprocess
 import tempfile
@@ -86,6 +87,17 @@ def node_command(url: str) -> list[str]:
     ]
 
 
+def is_backed_up(request: str) -> bool:
+    claim = ("-n", "shop", "pvc", "data")
+    output_of("kubectl", "annotate", "--overwrite", *claim, f"kagero.dev/backup-request={request}")
+
+    def answer() -> dict[str, str]:
+        return dict(json.loads(output_of("kubectl", "get", *claim, "-o", ANSWER)))
+
+    until("an answer", lambda: answer()["request"] == request)
+    return "backup" in answer()
+
+
 def save_and_restore(url: str, variables: dict[str, str]) -> None:
     kagero = os.environ["KAGERO"]
     Path("shop.yaml").write_text("---" + SHOP)
@@ -93,12 +105,8 @@ def save_and_restore(url: str, variables: dict[str, str]) -> None:
         uid = output_of("kubectl", "create", "namespace", "kept", "-o", "jsonpath={.metadata.uid}")
         output_of("kubectl", "apply", "--validate=false", "-f", "shop.yaml")
         checksum = output_of("kubectl", "logs", "-n", "shop", "db")
-        claim = ("-n", "shop", "pvc", "data")
-        # The second displaces the first, so that the store has to delete. Saved backups would both stay.
-        for request in ("kagero.dev/1", "kagero.dev/2"):
-            output_of("kubectl", "annotate", "--overwrite", *claim, f"kagero.dev/backup-request={request}")
-            answer = f'"request":"{request}","backup"'
-            until("a backup", lambda answer=answer: answer in output_of("kubectl", "get", *claim, "-o", ANSWER))
+        # The store refuses the first. The third displaces the second, so that the store has to delete.
+        assert [is_backed_up(f"kagero.dev/{number}") for number in (1, 2, 3)] == [False, True, True]
         output_of(kagero, "backup", "save")
         output_of("kubectl", "delete", "namespace", "shop")
         output_of(kagero, "backup", "restore", "--namespace", "shop")

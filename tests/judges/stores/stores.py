@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import io
+import re
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
@@ -26,6 +27,7 @@ from botocore.config import Config
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from google.auth.transport.requests import AuthorizedSession
+from google.cloud.storage import Client
 from google.cloud.storage.transfer_manager import XMLMPUContainer, XMLMPUPart
 from google.oauth2.credentials import Credentials as Token
 from wire import Answer, Request
@@ -46,11 +48,18 @@ def kind_of(request: Request) -> str:
         return "begin"
     if "range" in request.headers:
         return "range"
+    # Only the check for kept versions may write without a condition.
+    if request.method == "PUT" and re.search(r"/checks/[^/]*-deleted$", request.path):
+        return "put"
     return {"PUT": "create", "GET": "read", "HEAD": "head", "POST": "delete", "DELETE": "delete"}[request.method]
 
 
 def key_of(request: Request) -> str:
     return request.path.partition(f"/{BUCKET}/")[2]
+
+
+def deleted_key(batch: Request) -> str:
+    return batch.inner().path.removeprefix(f"/storage/v1/b/{BUCKET}/o/")
 
 
 @cache
@@ -66,7 +75,8 @@ class S3:
     command = f"moto_server -H 127.0.0.1 -p {port}"
     server_variables: dict[str, str] = {}
     page_size = "max-keys"
-    kinds = {"create", "read", "head", "range", "list", "next page", "delete", "begin", "part", "complete", "abort"}
+    kinds = {"create", "put", "read", "head", "range", "list", "next page", "delete"}
+    kinds |= {"begin", "part", "complete", "abort"}
     # What may differ, and why.
     intended = {"?encoding-type": "only names with control characters need it"}
 
@@ -104,6 +114,8 @@ class S3:
             match kind_of(request):
                 case "create":
                     s3.put_object(**name, Body=request.body, IfNoneMatch="*")
+                case "put":
+                    s3.put_object(**name, Body=request.body)
                 case "read":
                     s3.get_object(**name)["Body"].read()
                 case "range":
@@ -148,7 +160,7 @@ class Google(S3):
     """Kagero uses the XML API, which follows S3. Google has no emulator of it, so moto stands in.
 
     google-cloud-storage uses that API for uploads in parts, and gsutil for single objects. Neither lists with
-    `list-type=2`, so listings are compared with boto3.
+    `list-type=2`, so listings are compared with boto3. Only deletions use the JSON API, in batches.
     """
 
     scheme, port = "gs", 9003
@@ -156,6 +168,7 @@ class Google(S3):
     intended = S3.intended | dict.fromkeys(
         ["date", "x-amz-content-sha256"], "gsutil and boto3 sign; a token needs neither"
     )
+    intended |= {"inner ?prettyPrint": "a deletion's answer is empty", "mime-version": "Python's `email` adds it"}
 
     def variables(self, url: str) -> dict[str, str]:
         return {"GOOGLE_BASE_URL": url, "GOOGLE_ALLOW_HTTP": "true", "GOOGLE_BEARER_TOKEN": KEY}
@@ -165,6 +178,12 @@ class Google(S3):
         headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={USER}/20270101/{REGION}/s3/aws4_request"
         if headers.get("x-goog-if-generation-match") == "0":
             headers["if-none-match"] = "*"
+        if request.is_batch:
+            headers["content-length"] = "0"
+            answer = Request("DELETE", f"/{BUCKET}/{quote(deleted_key(request))}", headers, b"").send(self.port)
+            part = f"Content-Type: application/http\r\nContent-ID: <response-{request.part()['content-id'][1:]}"
+            body = f"--end\r\n{part}\r\n\r\nHTTP/1.1 {answer.status} -\r\nContent-Length: 0\r\n\r\n\r\n--end--\r\n"
+            return Answer(200, body.encode(), {"content-type": "multipart/mixed; boundary=end"})
         target = f"{quote(request.path)}?{urlsplit(request.target).query}"
         return replace(request, target=target, headers=headers).send(self.port)
 
@@ -188,6 +207,8 @@ class Google(S3):
             match kind_of(request):
                 case "create":
                     bucket.new_key(key).set_contents_from_file(io.BytesIO(request.body), if_generation=0)
+                case "put":
+                    bucket.new_key(key).set_contents_from_file(io.BytesIO(request.body))
                 case "read":
                     bucket.new_key(key).get_contents_as_string()
                 case "range":
@@ -195,7 +216,9 @@ class Google(S3):
                 case "head":
                     bucket.get_key(key)
                 case "delete":
-                    bucket.delete_key(key)
+                    client = Client("project", Token(KEY), client_options={"api_endpoint": url})
+                    with client.batch(raise_exception=False):
+                        client.bucket(BUCKET).delete_blob(deleted_key(request))
                 case "begin":
                     upload.initiate(session, "application/octet-stream")
                 case "part":
@@ -258,6 +281,8 @@ class Azure:
             match kind_of(request):
                 case "create":
                     blob.upload_blob(request.body, overwrite=False)
+                case "put":
+                    blob.upload_blob(request.body, overwrite=True)
                 case "read":
                     list(blob._client.blob.download())
                 case "range":

@@ -6,6 +6,8 @@ import re
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from email import message_from_string
+from email.message import Message
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -50,11 +52,19 @@ class Request:
     def texts(self, tag: str) -> list[str]:
         return [element.text or "" for element in ElementTree.fromstring(self.body).iterfind(".//{*}" + tag)]
 
+    @property
+    def is_batch(self) -> bool:
+        return self.headers.get("content-type", "").startswith("multipart/mixed")
+
+    def part(self) -> Message:
+        """The only part of a batch."""
+        batch = message_from_string(f"Content-Type: {self.headers['content-type']}\n\n{self.body.decode()}")
+        _, part = batch.walk()
+        return part
+
     def inner(self) -> Request:
-        """The only request of a batch."""
-        boundary = self.headers["content-type"].split("boundary=")[1]
-        _, part, _ = self.body.decode().split("--" + boundary)
-        first, *lines = part.split("\r\n\r\n")[1].strip().split("\r\n")
+        """The request in that part."""
+        first, *lines = str(self.part().get_payload()).strip().splitlines()
         headers = {name.lower(): value for name, value in (line.split(": ", 1) for line in lines)}
         method, target, _ = first.split()
         return Request(method, target, {"host": self.headers["host"], **headers}, b"")
@@ -68,7 +78,7 @@ class Request:
                 facts[name] = "present" if name in OWN_VALUE else value
         if self.method not in ("PUT", "POST"):
             facts.pop("content-length", None)
-        if self.query.get("comp") == "batch":
+        if self.is_batch:
             return facts | {f"inner {name}": value for name, value in self.inner().facts().items()}
         if self.body and (self.method == "POST" or self.query.get("comp") == "blocklist"):
             return facts | {"body": outline(ElementTree.fromstring(self.body))}
