@@ -120,7 +120,7 @@ const VERDICTS: &[(&str, &str, Verdict)] = &[
     (
         "services.deploy.update_config",
         "delay failure_action monitor parallelism",
-        Ignored("a Job is replaced as a whole"),
+        Ignored("a Job is replaced as a whole, and a service in another's pod with that pod"),
     ),
     (
         "services.deploy",
