@@ -459,7 +459,7 @@ fn the_claim_of_a_solver_never_beats_its_judge() {
     project.expect("run --local --seeds 1-3 --out never -- ./plainly 2", 0, "");
     project.expect(
         "compare judged never",
-        1,
+        2,
         "one of them has the solver's claims",
     );
     project.expect("compare --trust-scores judged never", 0, "never");
