@@ -3,7 +3,6 @@
 //! Nothing is expanded, and no syntax is refused: that is left to the shell.
 
 use std::mem::take;
-use std::ops::Range;
 
 /// Each stands before those with which it begins.
 const OPERATORS: [&str; 24] = [
@@ -29,15 +28,56 @@ pub struct Script {
     pub commands: Vec<Command>,
     /// The texts of the here-documents.
     pub documents: Vec<String>,
+    /// Also those in the lines that it hands to another shell.
     pub writers: Vec<Writer>,
 }
 
 /// A command whose output a `|` takes.
 #[derive(Debug)]
 pub struct Writer {
-    pub place: Range<usize>,
+    pub start: Place,
+    /// At the `|`.
+    pub end: Place,
     /// A compound command has none.
     pub words: Vec<String>,
+}
+
+/// A position in a line.
+#[derive(Clone, Debug)]
+pub struct Place {
+    pub at: usize,
+    /// For each word around it that is a line for another shell, how that word is quoted here. The innermost comes first.
+    quotes: Vec<Quote>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Quote {
+    Bare,
+    Single,
+    Double,
+    /// `$'…'`
+    Dollar,
+}
+
+impl Place {
+    fn plain(at: usize) -> Self {
+        let quotes = Vec::new();
+        Self { at, quotes }
+    }
+
+    /// What to insert here, so that the shell which runs this part of the line reads `code`.
+    pub fn spell(&self, code: String) -> String {
+        self.quotes.iter().fold(code, |code, quote| {
+            let (close, open) = match quote {
+                Quote::Bare => ("", ""),
+                Quote::Single => ("'", "'"),
+                Quote::Double => ("\"", "\""),
+                Quote::Dollar => ("'", "$'"),
+            };
+            // Without a backslash, which backquotes around it would remove.
+            format!("{close}'{}'{open}", code.replace('\'', r#"'"'"'"#))
+        })
+    }
 }
 
 impl Script {
@@ -53,10 +93,10 @@ pub fn is_shell(program: &str) -> bool {
     matches!(name, Some("sh" | "bash" | "dash"))
 }
 
-/// Whether the word after these is a line for the shell, as after `sh -c` or `timeout 5 bash -o pipefail -ec`.
+/// Whether the word after these is a line for the shell, as after `eval`, `sh -c` or `timeout 5 bash -o pipefail -ec`.
 pub fn line_follows(words: &[String]) -> bool {
     let Some(shell) = words.iter().rposition(|word| is_shell(word)) else {
-        return false;
+        return words == ["eval"];
     };
     let (mut options, mut takes_line) = (words[shell + 1..].iter(), false);
     while let Some(option) = options.next() {
@@ -82,7 +122,22 @@ struct Token<'a> {
     raw: &'a str,
     start: usize,
     /// `None` for an operator.
-    word: Option<String>,
+    word: Option<Word>,
+}
+
+/// A word without its quotes.
+#[derive(Default)]
+struct Word {
+    text: String,
+    /// For each byte of the text, where it is written and within which quotes.
+    sources: Vec<(usize, Quote)>,
+}
+
+impl Word {
+    /// Notes the source of the text that has none yet.
+    fn came_from(&mut self, at: usize, quote: Quote) {
+        self.sources.resize(self.text.len(), (at, quote));
+    }
 }
 
 struct Reader<'a> {
@@ -118,7 +173,8 @@ impl<'a> Reader<'a> {
                 }
                 "|" | "|&" => {
                     let writer = start.take().map(|start| Writer {
-                        place: start..token.start,
+                        start: Place::plain(start),
+                        end: Place::plain(token.start),
                         words: command.words.clone(),
                     });
                     self.script.writers.extend(writer);
@@ -155,14 +211,23 @@ impl<'a> Reader<'a> {
     fn add(&mut self, token: Token, command: &mut Command) {
         match (token.word, token.raw) {
             (Some(_), raw) if raw.parse::<u8>().is_ok() && self.rest().starts_with(['<', '>']) => {}
-            (Some(word), _) => command.words.push(word),
+            (Some(word), _) => {
+                if line_follows(&command.words) {
+                    self.adopt_writers(Script::read(&word.text).writers, |place| {
+                        let (at, quote) = word.sources[place.at];
+                        place.at = at;
+                        place.quotes.push(quote);
+                    });
+                }
+                command.words.push(word.text);
+            }
             // An array or a pattern, as in `a=(1 2)` or `ls @(a|b)`.
             (None, "(") => command.words.extend(self.words_until(&[")"])),
             (None, "<<" | "<<-") => {
                 let document = self.token().map(|delimiter| Document {
                     strips_tabs: token.raw == "<<-",
                     is_expanded: !delimiter.raw.contains(['\'', '"', '\\']),
-                    delimiter: delimiter.word.unwrap_or_default(),
+                    delimiter: delimiter.word.unwrap_or_default().text,
                 });
                 self.awaited.extend(document);
             }
@@ -237,7 +302,7 @@ impl<'a> Reader<'a> {
         while let Some(token) = self.token().filter(|token| !ends.contains(&token.raw)) {
             match token.raw {
                 "(" => words.extend(self.words_until(&[")"])),
-                _ => words.extend(token.word),
+                _ => words.extend(token.word.map(|word| word.text)),
             }
         }
         words
@@ -260,22 +325,25 @@ impl<'a> Reader<'a> {
             self.script.documents.push(text.to_owned());
             if document.is_expanded {
                 let mut inner = Reader::new(text);
-                inner.quoted(None, &mut String::new());
+                inner.quoted(None, &mut Word::default());
                 self.adopt(inner.script, |at| start + at);
             }
         }
     }
 
-    /// Takes over what another reader has found. `place` turns a position in its text into one in ours.
-    fn adopt(&mut self, inner: Script, place: impl Fn(usize) -> usize) {
-        let writers = inner.writers.into_iter();
-        let writers = writers.map(|writer| Writer {
-            place: place(writer.place.start)..place(writer.place.end),
-            words: writer.words,
-        });
-        self.script.writers.extend(writers);
+    /// Takes over what another reader has found. `ours` turns a position in its text into one in ours.
+    fn adopt(&mut self, inner: Script, ours: impl Fn(usize) -> usize) {
+        self.adopt_writers(inner.writers, |place| place.at = ours(place.at));
         self.script.commands.extend(inner.commands);
         self.script.documents.extend(inner.documents);
+    }
+
+    fn adopt_writers(&mut self, writers: Vec<Writer>, make_ours: impl Fn(&mut Place)) {
+        for mut writer in writers {
+            make_ours(&mut writer.start);
+            make_ours(&mut writer.end);
+            self.script.writers.push(writer);
+        }
     }
 }
 
@@ -291,6 +359,11 @@ impl<'a> Reader<'a> {
         is_next
     }
 
+    /// The next character and its position, unless it is `end`.
+    fn next_placed(&mut self, end: Option<char>) -> Option<(usize, char)> {
+        Some((self.at, self.next_before(end)?))
+    }
+
     /// The next character, unless it is `end`.
     fn next_before(&mut self, end: Option<char>) -> Option<char> {
         let next = self.rest().chars().next()?;
@@ -304,9 +377,10 @@ impl<'a> Reader<'a> {
             self.at += self.rest().find('\n').unwrap_or(self.rest().len());
         }
         let start = self.at;
-        let mut word = String::new();
+        let mut word = Word::default();
         if self.skip("<(") || self.skip(">(") {
             self.substitution(&mut word);
+            word.came_from(start, Quote::Bare);
         } else if let Some(raw) = OPERATORS.into_iter().find(|one| self.skip(one)) {
             if raw == "\n" {
                 self.documents();
@@ -315,27 +389,38 @@ impl<'a> Reader<'a> {
             return Some(Token { raw, start, word });
         }
         while !self.rest().starts_with(|c| "|&;()<> \t\n".contains(c))
-            && let Some(next) = self.next_before(None)
+            && let Some((at, next)) = self.next_placed(None)
         {
             self.unquoted(next, &mut word);
+            word.came_from(at, Quote::Bare);
         }
         let (raw, word) = (&self.text[start..self.at], Some(word));
         (!raw.is_empty()).then_some(Token { raw, start, word })
     }
 
     fn next_word(&mut self) -> Option<String> {
-        self.token()?.word
+        Some(self.token()?.word?.text)
     }
 
     /// Reads what begins with `first` outside of quotes.
-    fn unquoted(&mut self, first: char, word: &mut String) {
+    fn unquoted(&mut self, first: char, word: &mut Word) {
         match first {
-            '\'' => word.extend(std::iter::from_fn(|| self.next_before(Some('\'')))),
+            '\'' => {
+                while let Some((at, next)) = self.next_placed(Some('\'')) {
+                    word.text.push(next);
+                    word.came_from(at, Quote::Single);
+                }
+            }
             '"' => self.quoted(Some('"'), word),
             '$' if self.skip("'") => {
-                while let Some(next) = self.next_before(Some('\'')) {
-                    let escaped = (next == '\\').then(|| self.next_before(None));
-                    word.extend(escaped.unwrap_or(Some(next)));
+                while let Some((at, next)) = self.next_placed(Some('\'')) {
+                    word.text.extend(match next {
+                        '\\' if self.skip("n") => Some('\n'),
+                        '\\' if self.skip("t") => Some('\t'),
+                        '\\' => self.next_before(None),
+                        _ => Some(next),
+                    });
+                    word.came_from(at, Quote::Dollar);
                 }
             }
             _ => self.expansion(first, false, word),
@@ -343,33 +428,37 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the inside of double quotes, or a here-document.
-    fn quoted(&mut self, end: Option<char>, word: &mut String) {
-        while let Some(next) = self.next_before(end) {
+    fn quoted(&mut self, end: Option<char>, word: &mut Word) {
+        while let Some((at, next)) = self.next_placed(end) {
             self.expansion(next, true, word);
+            word.came_from(at, Quote::Double);
         }
     }
 
     /// Reads an escape, a substitution or a plain character.
-    fn expansion(&mut self, first: char, is_quoted: bool, word: &mut String) {
+    fn expansion(&mut self, first: char, is_quoted: bool, word: &mut Word) {
+        let is_special = |c| !is_quoted || "$`\"\\\n".contains(c);
         match first {
-            '\\' => word.extend(self.next_before(Some('\n'))),
+            '\\' if self.rest().starts_with(is_special) => {
+                word.text.extend(self.next_before(Some('\n')));
+            }
             '`' => self.backquoted(is_quoted, word),
             '$' if self.skip("(") => self.substitution(word),
             '$' if self.skip("{") => self.bracketed('}', is_quoted, word),
             '$' if self.skip("[") => self.bracketed(']', is_quoted, word),
-            _ => word.push(first),
+            _ => word.text.push(first),
         }
     }
 
     /// Reads the rest of `${…}` or of arithmetic.
-    fn bracketed(&mut self, end: char, is_quoted: bool, word: &mut String) {
-        word.push('$');
-        let inside = &mut String::new();
+    fn bracketed(&mut self, end: char, is_quoted: bool, word: &mut Word) {
+        word.text.push('$');
+        let inside = &mut Word::default();
         while let Some(next) = self.next_before(Some(end)) {
             match (next, end) {
                 ('(', ')') | ('[', ']') => self.bracketed(end, is_quoted, inside),
                 // Between double quotes, a single quote has its effect only in a pattern.
-                ('\'', _) if is_quoted && !inside.contains(['#', '%', '/']) => {}
+                ('\'', _) if is_quoted && !inside.text.contains(['#', '%', '/']) => {}
                 _ => self.unquoted(next, inside),
             }
         }
@@ -381,7 +470,7 @@ impl<'a> Reader<'a> {
         if !inner.skip("(") {
             return false;
         }
-        inner.bracketed(')', false, &mut String::new());
+        inner.bracketed(')', false, &mut Word::default());
         let is_arithmetic = inner.skip(")");
         if is_arithmetic {
             self.at += inner.at;
@@ -391,8 +480,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads what follows `$(`.
-    fn substitution(&mut self, word: &mut String) {
-        word.push('$');
+    fn substitution(&mut self, word: &mut Word) {
+        word.text.push('$');
         let outer = take(&mut self.awaited);
         if !self.arithmetic() {
             self.list(&[")"]);
@@ -401,8 +490,8 @@ impl<'a> Reader<'a> {
     }
 
     /// The shell removes one level of escapes before it reads the commands between backquotes.
-    fn backquoted(&mut self, is_quoted: bool, word: &mut String) {
-        word.push('$');
+    fn backquoted(&mut self, is_quoted: bool, word: &mut Word) {
+        word.text.push('$');
         let (mut text, mut places) = (String::new(), vec![self.at]);
         while let Some(mut next) = self.next_before(Some('`')) {
             let is_special = |c| "$`\\".contains(c) || is_quoted && c == '"';
@@ -431,6 +520,8 @@ mod tests {
             ("sh script -c", false),
             ("bash --norc", false),
             ("python3 -c", false),
+            ("eval", true),
+            ("echo eval", false),
         ] {
             let words: Vec<_> = words.split(' ').map(str::to_owned).collect();
             assert_eq!(line_follows(&words), expected, "{words:?}");
@@ -439,16 +530,16 @@ mod tests {
 
     #[test]
     fn a_line_that_ends_anywhere_is_read() {
-        let line = "for i in \"é$(a|`b|\\`é|é\\``)\"; do case $'\\'' in (a|b) ((1|${a:-é})) | c <<-E;;\n\t$(é|b)\nE\nesac; done";
+        let line = "for i in \"é$(a|`b|\\`é|é\\``)\"; do case $'\\'' in (a|b) ((1|${a:-é})) | c <<-E;;\n\t$(é|b)\nE\nesac; done; sh -c <(a)é\\|\"é|eval 'é|$(a)'\"$'é|\\n'";
         for (at, _) in line.char_indices() {
             for part in [&line[..at], &line[at..]] {
                 let mut writers = Script::read(part).writers.into_iter();
                 assert!(
-                    writers.all(|writer| part.get(writer.place).is_some()),
+                    writers.all(|writer| part.get(writer.start.at..writer.end.at).is_some()),
                     "{part}"
                 );
             }
         }
-        assert_eq!(Script::read(line).writers.len(), 5);
+        assert_eq!(Script::read(line).writers.len(), 9);
     }
 }

@@ -6,12 +6,10 @@ use std::path::{Component, Path, PathBuf};
 use crate::shell::{self, Script};
 
 /// After these words, and their options, comes another command.
-const PREFIXES: &str =
-    "! { if then else elif while until do exec command time env nice timeout xargs stdbuf";
-/// The shell has these commands itself.
-const BUILT_IN: &str = "! { } if then else elif fi while until for do done case esac exec command time : . [ [[ break cd \
-    continue echo eval exit export false getopts kill local printf pwd read readonly return set shift source test trap true \
-    type ulimit umask unset wait";
+const PREFIXES: &str = "exec command time env nice timeout xargs stdbuf";
+/// The shell has these commands itself. The first three are the heads that [`shell::Command`] names.
+const BUILT_IN: &str = "for case [[ exec command time : . [ break cd continue echo eval exit export false getopts kill local \
+    printf pwd read readonly return set shift source test trap true type ulimit umask unset wait";
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Words {

@@ -23,18 +23,22 @@ const ANSWERS: [(&str, i32); 6] = [
     ("timeout", 124),
 ];
 
-/// The line with the traps, or `None` if it has no pipeline or checks its pipelines itself.
+/// The line with the traps, or `None` if it has no pipeline.
 pub fn trapped(line: &str) -> Option<String> {
-    if line.contains("PIPESTATUS") {
-        return None;
-    }
     let mut edits = Vec::new();
-    for Writer { place, words } in Script::read(line).writers {
-        // `exec` would replace the process that has the traps.
-        let has_exec = line[place.clone()].contains("exec");
-        let (open, close) = if has_exec { ("( ", " )") } else { ("", "") };
-        edits.push((place.start, format!("{{ {}; {open}", traps(&words))));
-        edits.push((place.end, format!("{close}; }} ")));
+    for Writer { start, end, words } in Script::read(line).writers {
+        let (text, traps) = (&line[start.at..end.at], traps(&words));
+        let (open, close) = if text.contains("PIPESTATUS") && !words.is_empty() {
+            // Whatever ran before it would overwrite the codes that it reads.
+            ("( ".to_owned(), format!(" ) && :; {traps}"))
+        } else if text.contains("exec") {
+            // It would replace the process that has the traps.
+            (format!("{traps}; ( "), " )".to_owned())
+        } else {
+            (format!("{traps}; "), String::new())
+        };
+        edits.push((start.at, start.spell(format!("{{ {open}"))));
+        edits.push((end.at, end.spell(format!("{close}; }} "))));
     }
     edits.sort_by_key(|(at, _)| *at);
     let mut text = (!edits.is_empty()).then(|| line.to_owned())?;
@@ -44,7 +48,7 @@ pub fn trapped(line: &str) -> Option<String> {
     Some(text)
 }
 
-/// What stands before a command. It leaves `$?` as it was.
+/// Sets the traps for a command. It leaves `$?` as it was.
 fn traps(command: &[String]) -> String {
     let mut words = Words::default();
     words.add_command(command);
@@ -180,6 +184,44 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_writer_is_noticed_in_a_shell_that_the_line_starts() {
+        let lines = [
+            "timeout 5 sh -c 'exit 3 | cat'",
+            r#"A=é; sh -ec "echo $A $(echo b) '|' \"c\" | (cat; exit 3) | cat""#,
+            r"sh -c exit\ 3\|cat",
+            r#"sh -c 'echo a; '"exit 3"' | cat' name | cat"#,
+            r#"sh -c 'bash -c "sh -c \"exit 3 | cat\""'"#,
+            "echo \"`sh -c 'exit 3 | cat'`\"",
+            "echo a | xargs -n1 sh -c 'exit 3 | cat'",
+            "cat <<END\n$(sh -c 'exit 3 | cat')\nEND",
+            "eval 'exit 3 | cat'",
+        ];
+        check(&["sh", "bash"], &lines.map(|line| (line, Some(3))));
+        check(
+            &["sh", "bash"],
+            &[("sh -c 'yes | grep -v n | head -1'", None)],
+        );
+        check(
+            &["bash"],
+            &[(r"sh -c $'echo \'|\'\nexit 3 | cat'", Some(3))],
+        );
+    }
+
+    #[test]
+    fn a_line_that_reads_pipestatus_is_watched_and_reads_the_same() {
+        let lines = [
+            ("exit 3 | cat; echo ${PIPESTATUS[@]}", Some(3)),
+            ("true | false; echo ${PIPESTATUS[@]} | cat", None),
+            ("set -e; sh -c 'exit 3' $PIPESTATUS | cat", Some(3)),
+            (
+                "set -e; { : | :; echo ${PIPESTATUS[@]}; false; :; } | cat",
+                Some(1),
+            ),
+        ];
+        check(&["bash"], &lines);
+    }
+
+    #[test]
     fn a_line_without_a_pipeline_stays_as_it_is() {
         for line in [
             "a || b '|' >| c",
@@ -188,7 +230,8 @@ mod tests {
             r"echo $'it\'s | x'",
             "case a in a) ;& b|c) ;; esac",
             "ls @(a|b)",
-            "a | b; echo $PIPESTATUS",
+            "sh -c a 'b | c'",
+            r#"sh -c "a \| b '|'""#,
         ] {
             assert_eq!(trapped(line), None, "{line}");
         }
