@@ -48,6 +48,8 @@ pub struct Place {
     pub at: usize,
     /// For each word around it that is a line for another shell, how that word is quoted here. The innermost comes first.
     quotes: Vec<Quote>,
+    /// What `xargs -I` replaces in those words.
+    placeholders: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,13 +63,16 @@ enum Quote {
 
 impl Place {
     fn plain(at: usize) -> Self {
-        let quotes = Vec::new();
-        Self { at, quotes }
+        Self {
+            at,
+            quotes: Vec::new(),
+            placeholders: Vec::new(),
+        }
     }
 
-    /// What to insert here, so that the shell which runs this part of the line reads `code`.
-    pub fn spell(&self, code: String) -> String {
-        self.quotes.iter().fold(code, |code, quote| {
+    /// What to insert here, so that the shell which runs this part of the line reads `code`. `None` if `xargs` would garble it.
+    pub fn spell(&self, code: String) -> Option<String> {
+        let spelled = self.quotes.iter().fold(code, |code, quote| {
             let (close, open) = match quote {
                 Quote::Bare => ("", ""),
                 Quote::Single => ("'", "'"),
@@ -76,7 +81,9 @@ impl Place {
             };
             // Without a backslash, which backquotes around it would remove.
             format!("{close}'{}'{open}", code.replace('\'', r#"'"'"'"#))
-        })
+        });
+        let is_garbled = self.placeholders.iter().any(|it| spelled.contains(it));
+        (!is_garbled).then_some(spelled)
     }
 }
 
@@ -108,6 +115,20 @@ pub fn line_follows(words: &[String]) -> bool {
         takes_line |= is_short && option.contains('c');
     }
     takes_line
+}
+
+/// The text that `xargs` replaces in the rest of these words.
+fn placeholder(words: &[String]) -> Option<String> {
+    let mut options = words.iter().skip_while(|word| !word.ends_with("xargs"));
+    let attached = options.find_map(|word| {
+        let short = || Some(word.strip_prefix('-')?.split_once('I')?.1);
+        word.strip_prefix("--replace=").or_else(short)
+    })?;
+    if attached.is_empty() {
+        options.next().cloned()
+    } else {
+        Some(attached.to_owned())
+    }
 }
 
 /// A here-document whose text begins on the next line.
@@ -217,6 +238,7 @@ impl<'a> Reader<'a> {
                         let (at, quote) = word.sources[place.at];
                         place.at = at;
                         place.quotes.push(quote);
+                        place.placeholders.extend(placeholder(&command.words));
                     });
                 }
                 command.words.push(word.text);

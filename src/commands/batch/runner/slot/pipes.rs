@@ -7,7 +7,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use crate::bundle::Words;
-use crate::shell::{Script, Writer};
+use crate::shell::{self, Script, Writer};
 
 /// Names the file for the exit codes.
 pub const VARIABLE: &str = "KAGERO_PIPE_CODES";
@@ -27,18 +27,24 @@ const ANSWERS: [(&str, i32); 6] = [
 pub fn trapped(line: &str) -> Option<String> {
     let mut edits = Vec::new();
     for Writer { start, end, words } in Script::read(line).writers {
-        let (text, traps) = (&line[start.at..end.at], traps(&words));
-        let (open, close) = if text.contains("PIPESTATUS") && !words.is_empty() {
-            // Whatever ran before it would overwrite the codes that it reads.
-            ("( ".to_owned(), format!(" ) && :; {traps}"))
-        } else if text.contains("exec") {
+        let traps = traps(&words);
+        let (open, close) = if line.contains("PIPESTATUS") {
+            // Setting the traps overwrites that variable, so the command starts first. `&` alone would take its input away.
+            (
+                "{ ( ".to_owned(),
+                format!(" ) <&9 & }} 9<&0; {traps}; wait $!"),
+            )
+        } else if line[start.at..end.at].contains("exec") {
             // It would replace the process that has the traps.
             (format!("{traps}; ( "), " )".to_owned())
         } else {
             (format!("{traps}; "), String::new())
         };
-        edits.push((start.at, start.spell(format!("{{ {open}"))));
-        edits.push((end.at, end.spell(format!("{close}; }} "))));
+        if let Some(open) = start.spell(format!("{{ {open}"))
+            && let Some(close) = end.spell(format!("{close}; }} "))
+        {
+            edits.extend([(start.at, open), (end.at, close)]);
+        }
     }
     edits.sort_by_key(|(at, _)| *at);
     let mut text = (!edits.is_empty()).then(|| line.to_owned())?;
@@ -50,8 +56,13 @@ pub fn trapped(line: &str) -> Option<String> {
 
 /// Sets the traps for a command. It leaves `$?` as it was.
 fn traps(command: &[String]) -> String {
+    // The exit code of a line with several commands may be that of any of them.
+    let has_several = |at: &usize| {
+        shell::line_follows(&command[..*at]) && Script::read(&command[*at]).commands.len() > 1
+    };
+    let end = (0..command.len()).find(has_several);
     let mut words = Words::default();
-    words.add_command(command);
+    words.add_command(&command[..end.unwrap_or(command.len())]);
     let runs = |name: &str| {
         words
             .programs
@@ -194,6 +205,7 @@ mod tests {
             "echo \"`sh -c 'exit 3 | cat'`\"",
             "echo a | xargs -n1 sh -c 'exit 3 | cat'",
             "cat <<END\n$(sh -c 'exit 3 | cat')\nEND",
+            "echo 3 | xargs -I % sh -c 'exit % | cat'",
             "eval 'exit 3 | cat'",
         ];
         check(&["sh", "bash"], &lines.map(|line| (line, Some(3))));
@@ -208,6 +220,18 @@ mod tests {
     }
 
     #[test]
+    fn a_started_shells_line_keeps_its_answers_and_its_placeholder() {
+        let lines = [
+            ("sh -c 'false && grep a' | cat", Some(1)),
+            ("echo a | sh -c 'grep b' | cat", None),
+            ("timeout 0.1 sh -c 'cd /; sleep 1' | cat", None),
+            ("echo 7 | xargs -I X sh -c 'echo X | cat' 2>&1", None),
+            ("echo 7 | xargs -rIi sh -c 'echo i | cat' 2>&1", None),
+        ];
+        check(&["sh", "bash"], &lines);
+    }
+
+    #[test]
     fn a_line_that_reads_pipestatus_is_watched_and_reads_the_same() {
         let lines = [
             ("exit 3 | cat; echo ${PIPESTATUS[@]}", Some(3)),
@@ -217,8 +241,22 @@ mod tests {
                 "set -e; { : | :; echo ${PIPESTATUS[@]}; false; :; } | cat",
                 Some(1),
             ),
+            (
+                ": | false; if ((PIPESTATUS[1])); then echo $?; fi | cat",
+                None,
+            ),
+            (
+                "f() { echo $? ${PIPESTATUS[@]}; }; : | false; f | cat",
+                None,
+            ),
         ];
         check(&["bash"], &lines);
+        let reads_input = "echo a ${PIPESTATUS:+} | (cat; exit 3) 2>&1 | cat";
+        let lines = [
+            (reads_input, Some(3)),
+            ("yes ${PIPESTATUS:+} | cat | head -1", None),
+        ];
+        check(&["sh", "bash"], &lines);
     }
 
     #[test]
