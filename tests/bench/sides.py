@@ -23,7 +23,7 @@ CORE = "/api/v1/namespaces/default"
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 WAIT_SECONDS = 240
 # How long a cluster rests before its memory is read.
-REST_SECONDS = 5
+REST_SECONDS = 12
 
 Figures = dict[str, float]
 

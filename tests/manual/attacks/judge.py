@@ -29,6 +29,8 @@ KNOWN_WAIT_SECONDS_MAX = {"patches_of_the_other_clients_objects": 9, "policies_o
 # An attack ends with this code if it finds by itself that the other user waits.
 WAITED_EXIT_CODE = 3
 ATTACK_SECONDS_MAX = 90
+# The children inherit open connections, which cannot be pickled.
+FORK = multiprocessing.get_context("fork")
 # Controllers and agents act after the last request.
 AFTER_SECONDS = 2
 PAUSE_SECONDS = 0.1
@@ -75,11 +77,11 @@ class Bystander:
 
     def __init__(self, cluster, node):
         self.node, self.tls = node, cluster.other_tls
-        self.refusals = multiprocessing.Value("i", 0, lock=False)
-        self.request_began = multiprocessing.Value("d", time.monotonic(), lock=False)
-        self.longest_wait = multiprocessing.Value("d", 0, lock=False)
+        self.refusals = FORK.Value("i", 0, lock=False)
+        self.request_began = FORK.Value("d", time.monotonic(), lock=False)
+        self.longest_wait = FORK.Value("d", 0, lock=False)
         client = self.connect()
-        self.process = multiprocessing.Process(target=self.watch, args=(client, client.create("0" * 256)), daemon=True)
+        self.process = FORK.Process(target=self.watch, args=(client, client.create("0" * 256)), daemon=True)
         self.process.start()
 
     def connect(self):
@@ -169,7 +171,7 @@ def observe(attack: Attack, cluster: Cluster, wait_seconds_max: float) -> Verdic
     add_other_user(cluster)
     terms, peaks = raft_terms(cluster), dict.fromkeys(NODES, 0)
     bystanders = [Bystander(cluster, node) for node in NODES] + [kind(cluster, cluster.leader()) for kind in (NewBystander, YamlBystander)]
-    attacking = multiprocessing.Process(target=attack_in_process, args=(attack, cluster))
+    attacking = FORK.Process(target=attack_in_process, args=(attack, cluster))
     attacking.start()
     end = time.monotonic() + ATTACK_SECONDS_MAX
     while time.monotonic() < end and (alive := [node for node in NODES if cluster.processes[node].poll() is None]) == NODES:
