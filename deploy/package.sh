@@ -38,8 +38,20 @@ if [ -n "${KAGERO:-}" ]; then
 else
   # A folder for each, because their compilers may differ.
   built=${CARGO_TARGET_DIR:-target}/cross/$platform
-  deploy/cross.sh "$target" cargo-zigbuild rustc --locked --profile dist --target "$target$suffix" --target-dir "$built" --bin kagero \
-    -- -L "framework=$PWD/deploy/macos"
+  if [ "$platform" = macos-arm64 ]; then
+    set -- -L "framework=$PWD/deploy/macos"
+  else
+    # A node's functions must lie side by side, or it keeps most of the program in memory. cargo-zigbuild sets that variable.
+    mkdir -p "$built"
+    rustc -O --edition 2024 src/link_order.rs -o "$built/link-order"
+    cat > "$built/linker" <<END
+#!/bin/sh
+exec "\$(dirname "\$0")/link-order" --zig "\$CARGO_TARGET_$(echo "$target" | tr a-z- A-Z_)_LINKER" "\$@"
+END
+    chmod +x "$built/linker"
+    set -- -C "linker=$(realpath "$built/linker")"
+  fi
+  deploy/cross.sh "$target" cargo-zigbuild rustc --locked --profile dist --target "$target$suffix" --target-dir "$built" --bin kagero -- "$@"
   program=$built/$target/dist/kagero version=$(cargo pkgid --locked kagero | sed 's/.*[@#]//')
 fi
 # For dpkg, only `~` puts 0.2.0-rc.1 before 0.2.0.

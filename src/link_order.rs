@@ -3,6 +3,7 @@
 //!
 //! The linker wants exact symbols, which change with each compiler and dependency. So `link_order.txt` has only [`key`]s, and gcc
 //! starts the build script once more, around the linker, to look them up. `tests/tools/link-order` writes that file.
+//! `deploy/package.sh` links with Zig, and compiles this file alone to start it around that linker.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead};
@@ -11,28 +12,49 @@ use std::process::{Command, ExitCode};
 
 const KEYS: &str = include_str!("link_order.txt");
 
-/// With arguments, runs that linker command. Without any, prints the key of each line of its input.
+/// A linker script's rule keeps no order among its sections, and the linker goes through all sections for each rule.
+const SECTIONS_PER_RULE: usize = 500;
+
+struct Function {
+    symbol: String,
+    section: String,
+}
+
+/// With arguments, runs that linker command; `--zig` stands before Zig's. Without any, prints the key of each line of its input.
 pub fn main() -> io::Result<ExitCode> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let Some((linker, arguments)) = arguments.split_first() else {
+    let mut arguments = std::env::args().skip(1).peekable();
+    let is_zig = arguments.next_if_eq("--zig").is_some();
+    let Some(linker) = arguments.next() else {
         for symbol in io::stdin().lock().lines() {
             println!("{:08x}", key(symbol?.as_bytes()));
         }
         return Ok(ExitCode::SUCCESS);
     };
+    let arguments: Vec<String> = arguments.collect();
     let output = arguments.iter().skip_while(|it| *it != "-o").nth(1);
     let order = PathBuf::from(output.ok_or(io::ErrorKind::InvalidInput)?).with_extension("order");
-    std::fs::write(&order, ordered_symbols(arguments)?)?;
+    let functions = ordered_functions(&arguments)?;
+    // Zig refuses lld's options for a list of symbols.
+    let (text, options) = if is_zig {
+        (linker_script(&functions), &["-T"][..])
+    } else {
+        let lines = functions.iter().flat_map(|it| [&it.symbol, "\n"]);
+        (
+            lines.collect(),
+            &["--no-warn-symbol-ordering", "--symbol-ordering-file"][..],
+        )
+    };
+    std::fs::write(&order, text)?;
     let status = Command::new(linker)
         .args(arguments)
-        .args(["--no-warn-symbol-ordering", "--symbol-ordering-file"])
+        .args(options)
         .arg(&order)
         .status();
     std::fs::remove_file(order)?;
     Ok(ExitCode::from(u8::from(!status?.success())))
 }
 
-fn ordered_symbols(arguments: &[String]) -> io::Result<String> {
+fn ordered_functions(arguments: &[String]) -> io::Result<Vec<Function>> {
     let keys = KEYS
         .lines()
         .filter_map(|it| u32::from_str_radix(it, 16).ok());
@@ -43,16 +65,29 @@ fn ordered_symbols(arguments: &[String]) -> io::Result<String> {
     };
     // It complains about the members of libraries that are no objects, and fails for them.
     let listed = Command::new("nm")
-        .args(["--defined-only", "--no-sort", "--format=just-symbols"])
+        .args(["--defined-only", "--no-sort", "--format=sysv"])
         .args(arguments.iter().filter(is_input))
         .output()?;
-    let symbols = String::from_utf8_lossy(&listed.stdout);
-    let mut hot: Vec<(usize, &str)> = symbols
-        .lines()
-        .filter_map(|it| Some((*places.get(&key(it.as_bytes()))?, it)))
-        .collect();
+    let placed = |row: &str| {
+        let (symbol, section) = (row.split_once('|')?.0.trim(), row.rsplit_once('|')?.1);
+        let place = *places.get(&key(symbol.as_bytes()))?;
+        let is_code = section.starts_with(".text");
+        is_code.then(|| (place, symbol.to_owned(), section.to_owned()))
+    };
+    let table = String::from_utf8_lossy(&listed.stdout);
+    let mut hot: Vec<_> = table.lines().filter_map(placed).collect();
     hot.sort_unstable();
-    Ok(hot.into_iter().flat_map(|(_, it)| [it, "\n"]).collect())
+    let function = |(_, symbol, section)| Function { symbol, section };
+    Ok(hot.into_iter().map(function).collect())
+}
+
+fn linker_script(functions: &[Function]) -> String {
+    let rule = |functions: &[Function]| {
+        let sections: Vec<_> = functions.iter().map(|it| &*it.section).collect();
+        format!("*(\"{}\")\n", sections.join("\" \""))
+    };
+    let rules: String = functions.chunks(SECTIONS_PER_RULE).map(rule).collect();
+    format!("SECTIONS {{ .text.hot : {{\n{rules}}} }} INSERT BEFORE .text;\n")
 }
 
 /// A hash (FNV-1a) of the names in a symbol. It leaves out the numbers that tell crates and impls apart, and those that
