@@ -98,7 +98,13 @@ fn normalize_leaf(value: &mut Value, leaf: Leaf) {
             *value = Quantity::canonical(&text).unwrap_or(text).into();
         }
         (Leaf::Bytes, Value::String(text)) => normalize_base64(text),
-        (Leaf::Time | Leaf::MicroTime, Value::String(text)) if !text.ends_with('Z') => {
+        // Go clients fail on a whole list if one such time has another number of digits.
+        (Leaf::MicroTime, Value::String(text)) => {
+            if let Ok(time) = text.parse::<Timestamp>() {
+                *text = format!("{time:.6}");
+            }
+        }
+        (Leaf::Time, Value::String(text)) if !text.ends_with('Z') => {
             if let Ok(time) = text.parse::<Timestamp>() {
                 *text = time.to_string();
             }

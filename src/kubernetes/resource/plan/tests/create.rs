@@ -277,9 +277,22 @@ fn nulls_numeric_quantities_and_time_zones_are_normalised() {
     let resources = json!({"limits": {"cpu": "2"}, "requests": {"cpu": "2"}});
     assert_eq!(stored["spec"]["containers"][0]["resources"], resources);
     assert!(stored["spec"].get("volumes").is_none());
-    let lease = json!({"metadata": {"name": "l"}, "spec": {"renewTime": "2026-01-01T01:00:00.000000+01:00"}});
-    let lease = cluster.create("leases", lease);
-    assert_eq!(lease["spec"]["renewTime"], "2026-01-01T00:00:00Z");
+}
+
+#[test]
+fn a_micro_time_is_stored_in_utc_with_six_digits() {
+    for (given, stored) in [
+        ("01:00:00.000000+01:00", "00:00:00.000000Z"),
+        ("00:00:00.038280+00:00", "00:00:00.038280Z"),
+        ("00:00:00Z", "00:00:00.000000Z"),
+        ("00:00:00.123Z", "00:00:00.123000Z"),
+        ("00:00:00.999999999Z", "00:00:00.999999Z"),
+    ] {
+        let spec = json!({"renewTime": format!("2026-01-01T{given}")});
+        let lease = json!({"metadata": {"name": "l"}, "spec": spec});
+        let lease = Cluster::new().create("leases", lease);
+        assert_eq!(lease["spec"]["renewTime"], format!("2026-01-01T{stored}"));
+    }
 }
 
 #[test]
