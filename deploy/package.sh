@@ -50,6 +50,8 @@ exec "\$(dirname "\$0")/link-order" --zig "\$CARGO_TARGET_$(echo "$target" | tr 
 END
     chmod +x "$built/linker"
     set -- -C "linker=$(realpath "$built/linker")"
+    # For tests/tools/link-order.
+    [ -z "${KAGERO_SYMBOLS:-}" ] || set -- "$@" -C strip=none
   fi
   deploy/cross.sh "$target" cargo-zigbuild rustc --locked --profile dist --target "$target$suffix" --target-dir "$built" --bin kagero -- "$@"
   program=$built/$target/dist/kagero version=$(cargo pkgid --locked kagero | sed 's/.*[@#]//')

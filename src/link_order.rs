@@ -91,12 +91,16 @@ fn linker_script(functions: &[Function]) -> String {
 }
 
 /// A hash (FNV-1a) of the names in a symbol. It leaves out the numbers that tell crates and impls apart, and those that
-/// point back into the symbol: in Rust's mangling, these begin with `s` or `B`, and end with `_`.
+/// point back into the symbol: in Rust's mangling, these begin with `s` or `B`, and end with `_`. After a `.` stands
+/// the number that tells a function's copies apart.
 fn key(symbol: &[u8]) -> u32 {
     let is_rust = symbol.starts_with(b"_R");
     let (mut hash, mut at, mut name_end) = (0x811c_9dc5_u32, 0, 0);
     while at < symbol.len() {
         let byte = symbol[at];
+        if is_rust && byte == b'.' {
+            break;
+        }
         if is_rust && at >= name_end {
             if byte == b's' || byte == b'B' {
                 at += symbol[at..].iter().position(|it| *it == b'_').unwrap_or(0) + 1;
