@@ -122,6 +122,9 @@ def sequence(name, saved, kinds, chance):
         for kind, thing, _ in chance.sample(APPLICATION, len(APPLICATION))
     ]
     for url, policy in deletions:
+        # Kubernetes deletes an orphaned slice if a pod changes in the moment before the Service is gone.
+        if policy == "Orphan" and "/services/" in url:
+            time.sleep(QUIET_SECONDS)
         for server in servers:
             server.send("DELETE", url, {"propagationPolicy": policy})
         time.sleep(0.5)
