@@ -509,6 +509,11 @@ fn a_command_that_fails_before_a_pipe_fails_its_case() {
         crashed,
     );
     project.expect(
+        "run --local --seeds 1 --out hidden -- xargs -I X sh -c './solve X | ./judge'",
+        2,
+        "choose a placeholder",
+    );
+    project.expect(
         "run --local --seeds 1 --out enough -- 'yes | ./judge'",
         0,
         "mean 3,",

@@ -14,6 +14,7 @@ mod cases;
 mod commit;
 mod compare;
 mod csv;
+mod pipes;
 mod plan;
 mod prepare;
 mod protocol;

@@ -18,6 +18,7 @@ use crate::plan::{PLAN_FILE, Plan, Settings, short_hex};
 use crate::rules::{RuleArgs, Rules};
 use crate::score::{self, ScorePattern};
 use crate::sheet::{self, Best, Sheet};
+use crate::{pipes, shell};
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("cases").required(true).args(["each", "seeds", "resume"])))]
@@ -118,6 +119,16 @@ impl RunArgs {
         }
         let cases = Cases::find(&plan.cases, &plan.directory)?;
         let bundle = Bundle::pack(&plan)?;
+        let words = Vec::from_iter(bundle.command.iter().map(|word| shell::quoted(word)));
+        for (name, line) in [
+            ("the command", Some(&words.join(" "))),
+            ("--scorer", plan.scorer.as_ref()),
+            ("--build", plan.build.as_ref()),
+        ] {
+            if let Some(line) = line {
+                pipes::check(line, &plan.env).context(name)?;
+            }
+        }
         let (input_digest, largest_input_bytes) = cases.survey()?;
         if self.resume.is_some() {
             let remedy = "since the run began, so its results would not belong together: restore them, or start a new run";

@@ -9,6 +9,8 @@ const OPERATORS: [&str; 24] = [
     "<<<", "<<-", "<<", "<&", "<>", "<", "&>>", "&>", ">>", ">&", ">|", ">", "|&", "||", "|", "&&",
     "&", ";;&", ";;", ";&", ";", "(", ")", "\n",
 ];
+/// The command after these words runs in the same shell.
+const KEEP_SHELL: [&str; 4] = ["command", "builtin", "time", "-p"];
 /// What ends an arm of `case`.
 const ARM_ENDS: [&str; 4] = [";;", ";&", ";;&", "esac"];
 
@@ -30,6 +32,12 @@ pub struct Script {
     pub documents: Vec<String>,
     /// Also those in the lines that it hands to another shell.
     pub writers: Vec<Writer>,
+    /// Whether it gives a shell commands that only the run will show, as `sh -c "$LINE"` and `cat lines | sh` do.
+    pub has_unread: bool,
+    /// Whether a `|` stands in a text, which may become such a command.
+    pub has_quoted_bar: bool,
+    /// What `xargs -I` replaces in the lines that have writers.
+    pub placeholders: Vec<String>,
 }
 
 /// A command whose output a `|` takes.
@@ -48,8 +56,6 @@ pub struct Place {
     pub at: usize,
     /// For each word around it that is a line for another shell, how that word is quoted here. The innermost comes first.
     quotes: Vec<Quote>,
-    /// What `xargs -I` replaces in those words.
-    placeholders: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,25 +72,26 @@ impl Place {
         Self {
             at,
             quotes: Vec::new(),
-            placeholders: Vec::new(),
         }
     }
 
-    /// What to insert here, so that the shell which runs this part of the line reads `code`. `None` if `xargs` would garble it.
-    pub fn spell(&self, code: String) -> Option<String> {
-        let spelled = self.quotes.iter().fold(code, |code, quote| {
+    /// What to insert here, so that the shell which runs this part of the line reads `code`.
+    pub fn spell(&self, code: String) -> String {
+        self.quotes.iter().fold(code, |code, quote| {
             let (close, open) = match quote {
                 Quote::Bare => ("", ""),
                 Quote::Single => ("'", "'"),
                 Quote::Double => ("\"", "\""),
                 Quote::Dollar => ("'", "$'"),
             };
-            // Without a backslash, which backquotes around it would remove.
-            format!("{close}'{}'{open}", code.replace('\'', r#"'"'"'"#))
-        });
-        let is_garbled = self.placeholders.iter().any(|it| spelled.contains(it));
-        (!is_garbled).then_some(spelled)
+            format!("{close}{}{open}", quoted(&code))
+        })
     }
+}
+
+/// One word for the shell. It adds no backslash, which backquotes around it would remove.
+pub fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r#"'"'"'"#))
 }
 
 impl Script {
@@ -100,10 +107,40 @@ pub fn is_shell(program: &str) -> bool {
     matches!(name, Some("sh" | "bash" | "dash"))
 }
 
+/// Whether it reads the lines that `sh` does.
+fn takes_lines(program: &str) -> bool {
+    let name = program.rsplit('/').next();
+    is_shell(program) || matches!(name, Some("ash" | "ksh" | "zsh" | "$SHELL" | "$BASH"))
+}
+
+/// The words after `eval`, if that is the command.
+fn evaluated(words: &[String]) -> Option<&[String]> {
+    let is_prefix = |word: &str| word.contains('=') || KEEP_SHELL.contains(&word);
+    let program = words.iter().position(|word| !is_prefix(word))?;
+    (words[program] == "eval").then(|| &words[program + 1..])
+}
+
+/// Whether this command runs lines that are not written in it: `eval` with several words, a shell that reads its input,
+/// or a variable before `-c`, which may name a shell.
+fn hides_lines(words: &[String]) -> bool {
+    let is_option = |word: &String| word.starts_with(['-', '+']) || word.starts_with("/dev/");
+    let reads_input = |shell: usize| {
+        let options = &words[shell + 1..];
+        options.iter().all(is_option) || options.iter().any(|it| it == "-s")
+    };
+    let is_unknown = |[name, option, line]: &[String; 3]| {
+        name.starts_with('$') && !takes_lines(name) && option == "-c" && line.contains('|')
+    };
+    let shell = words.iter().rposition(|word| takes_lines(word));
+    evaluated(words).is_some_and(|it| it.len() > 1)
+        || shell.is_some_and(reads_input)
+        || words.array_windows().any(is_unknown)
+}
+
 /// Whether the word after these is a line for the shell, as after `eval`, `sh -c` or `timeout 5 bash -o pipefail -ec`.
 pub fn line_follows(words: &[String]) -> bool {
-    let Some(shell) = words.iter().rposition(|word| is_shell(word)) else {
-        return words == ["eval"];
+    let Some(shell) = words.iter().rposition(|word| takes_lines(word)) else {
+        return evaluated(words).is_some_and(<[_]>::is_empty);
     };
     let (mut options, mut takes_line) = (words[shell + 1..].iter(), false);
     while let Some(option) = options.next() {
@@ -181,7 +218,7 @@ impl<'a> Reader<'a> {
 
     /// Reads commands up to one of `ends`, and returns that one.
     fn list(&mut self, ends: &[&str]) -> Option<&'a str> {
-        let (mut command, mut start) = (Command::default(), None);
+        let (mut command, mut start, mut untimed) = (Command::default(), None, 0);
         let end = loop {
             let Some(token) = self.token() else {
                 break None;
@@ -193,8 +230,10 @@ impl<'a> Reader<'a> {
                     break Some(raw);
                 }
                 "|" | "|&" => {
-                    let writer = start.take().map(|start| Writer {
-                        start: Place::plain(start),
+                    // Only bash has `|&`. Its `time` is for the whole pipeline, and does not write into the pipe.
+                    let earliest = if token.raw == "|&" { untimed } else { 0 };
+                    let writer = start.take().map(|start: usize| Writer {
+                        start: Place::plain(start.max(earliest)),
                         end: Place::plain(token.start),
                         words: command.words.clone(),
                     });
@@ -210,6 +249,9 @@ impl<'a> Reader<'a> {
                 }
                 _ => {
                     start.get_or_insert(token.start);
+                    if is_first && matches!(token.raw, "time" | "-p") {
+                        untimed = self.at + usize::from(self.rest().starts_with(' '));
+                    }
                     if !(is_first && self.compound(token.raw)) {
                         self.add(token, &mut command);
                     }
@@ -224,6 +266,8 @@ impl<'a> Reader<'a> {
 
     fn finish(&mut self, command: Command) {
         if command != Command::default() {
+            self.script.has_unread |= hides_lines(&command.words);
+            self.script.has_quoted_bar |= command.inputs.iter().any(|it| it.contains('|'));
             self.script.commands.push(command);
         }
     }
@@ -234,12 +278,9 @@ impl<'a> Reader<'a> {
             (Some(_), raw) if raw.parse::<u8>().is_ok() && self.rest().starts_with(['<', '>']) => {}
             (Some(word), _) => {
                 if line_follows(&command.words) {
-                    self.adopt_writers(Script::read(&word.text).writers, |place| {
-                        let (at, quote) = word.sources[place.at];
-                        place.at = at;
-                        place.quotes.push(quote);
-                        place.placeholders.extend(placeholder(&command.words));
-                    });
+                    self.adopt_line(&word, &command.words);
+                } else {
+                    self.script.has_quoted_bar |= word.text.contains('|');
                 }
                 command.words.push(word.text);
             }
@@ -345,6 +386,7 @@ impl<'a> Reader<'a> {
             }
             let text = &self.text[start..end];
             self.script.documents.push(text.to_owned());
+            self.script.has_quoted_bar |= text.contains('|');
             if document.is_expanded {
                 let mut inner = Reader::new(text);
                 inner.quoted(None, &mut Word::default());
@@ -354,14 +396,34 @@ impl<'a> Reader<'a> {
     }
 
     /// Takes over what another reader has found. `ours` turns a position in its text into one in ours.
-    fn adopt(&mut self, inner: Script, ours: impl Fn(usize) -> usize) {
-        self.adopt_writers(inner.writers, |place| place.at = ours(place.at));
-        self.script.commands.extend(inner.commands);
-        self.script.documents.extend(inner.documents);
+    fn adopt(&mut self, mut inner: Script, ours: impl Fn(usize) -> usize) {
+        self.script.commands.append(&mut inner.commands);
+        self.script.documents.append(&mut inner.documents);
+        self.adopt_pipes(inner, |place| place.at = ours(place.at));
     }
 
-    fn adopt_writers(&mut self, writers: Vec<Writer>, make_ours: impl Fn(&mut Place)) {
-        for mut writer in writers {
+    /// Reads a word that the command `before` it hands to a shell.
+    fn adopt_line(&mut self, word: &Word, before: &[String]) {
+        let mut inner = Script::read(&word.text);
+        inner.has_quoted_bar &= inner.has_unread;
+        let is_expanded = |(at, _): (usize, _)| !matches!(word.sources[at].1, Quote::Single);
+        // The outer shell may put any commands there.
+        inner.has_unread |= word.text.match_indices('$').any(is_expanded);
+        if !inner.writers.is_empty() {
+            inner.placeholders.extend(placeholder(before));
+        }
+        self.adopt_pipes(inner, |place| {
+            let (at, quote) = word.sources[place.at];
+            place.at = at;
+            place.quotes.push(quote);
+        });
+    }
+
+    fn adopt_pipes(&mut self, inner: Script, make_ours: impl Fn(&mut Place)) {
+        self.script.has_unread |= inner.has_unread;
+        self.script.has_quoted_bar |= inner.has_quoted_bar;
+        self.script.placeholders.extend(inner.placeholders);
+        for mut writer in inner.writers {
             make_ours(&mut writer.start);
             make_ours(&mut writer.end);
             self.script.writers.push(writer);
@@ -543,6 +605,9 @@ mod tests {
             ("bash --norc", false),
             ("python3 -c", false),
             ("eval", true),
+            ("A=1 command eval", true),
+            ("$SHELL -c", true),
+            ("/bin/zsh -c", true),
             ("echo eval", false),
         ] {
             let words: Vec<_> = words.split(' ').map(str::to_owned).collect();

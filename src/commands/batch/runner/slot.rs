@@ -7,7 +7,6 @@ mod family;
 mod launch;
 mod log;
 mod machine;
-mod pipes;
 mod step;
 mod supervise;
 

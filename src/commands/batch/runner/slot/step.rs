@@ -17,7 +17,6 @@ use tokio::time::sleep;
 
 use super::launch::Launcher;
 use super::machine::unnamed_file;
-use super::pipes;
 use super::supervise::{Ended, Stdout, supervise};
 use crate::bundle::{self, FILES};
 use crate::protocol::{Case, End, KEPT_BYTES_MAX, Outcome};
@@ -25,7 +24,7 @@ use crate::results::explain;
 use crate::runner::KILLED_DELAY;
 use crate::runner::workspace::Workspace;
 use crate::score::{self, Decision, ScorePattern};
-use crate::shell;
+use crate::{pipes, shell};
 
 /// What `{}` stands for. The case's own name would need quoting in a shell's line.
 const INPUT_FILE: &str = "kagero-input";

@@ -3,8 +3,11 @@
 //! The shell reports only a pipeline's last exit code. Not every `sh` has `pipefail`, and that option also fails a writer
 //! whose reader has had enough. So each such command gets a trap, which notes its exit code in a file.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
+
+use anyhow::ensure;
 
 use crate::bundle::Words;
 use crate::shell::{self, Script, Writer};
@@ -23,11 +26,41 @@ const ANSWERS: [(&str, i32); 6] = [
     ("timeout", 124),
 ];
 
+/// Refuses a line with a pipe that [`trapped`] cannot watch. `variables` are those that the run sets.
+pub fn check(line: &str, variables: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    let script = Script::read(line);
+    let edits = edits(line, &script.writers);
+    for mark in &script.placeholders {
+        ensure!(
+            !edits.iter().any(|(_, text)| text.contains(mark)),
+            "with `xargs -I {mark}`, a crash before a `|` would go unnoticed: choose a placeholder such as % or @"
+        );
+    }
+    let is_unguarded = |text: &str| text.contains('|') && !text.contains("pipefail");
+    let may_be_pipe = script.has_quoted_bar || variables.values().any(|it| is_unguarded(it));
+    ensure!(
+        !(script.has_unread && may_be_pipe) || line.contains("pipefail"),
+        "a shell gets some of its commands only while it runs, so a crash before their `|` would go unnoticed: \
+         write the pipeline directly into the line, or begin those commands with `set -o pipefail`"
+    );
+    Ok(())
+}
+
 /// The line with the traps, or `None` if it has no pipeline.
 pub fn trapped(line: &str) -> Option<String> {
+    let edits = edits(line, &Script::read(line).writers);
+    let mut text = (!edits.is_empty()).then(|| line.to_owned())?;
+    for (at, insertion) in edits.into_iter().rev() {
+        text.insert_str(at, &insertion);
+    }
+    Some(text)
+}
+
+/// What to insert where, in the line's order.
+fn edits(line: &str, writers: &[Writer]) -> Vec<(usize, String)> {
     let mut edits = Vec::new();
-    for Writer { start, end, words } in Script::read(line).writers {
-        let traps = traps(&words);
+    for Writer { start, end, words } in writers {
+        let traps = traps(words);
         let (open, close) = if line.contains("PIPESTATUS") {
             // Setting the traps overwrites that variable, so the command starts first. `&` alone would take its input away.
             (
@@ -40,18 +73,11 @@ pub fn trapped(line: &str) -> Option<String> {
         } else {
             (format!("{traps}; "), String::new())
         };
-        if let Some(open) = start.spell(format!("{{ {open}"))
-            && let Some(close) = end.spell(format!("{close}; }} "))
-        {
-            edits.extend([(start.at, open), (end.at, close)]);
-        }
+        edits.push((start.at, start.spell(format!("{{ {open}"))));
+        edits.push((end.at, end.spell(format!("{close}; }} "))));
     }
     edits.sort_by_key(|(at, _)| *at);
-    let mut text = (!edits.is_empty()).then(|| line.to_owned())?;
-    for (at, insertion) in edits.into_iter().rev() {
-        text.insert_str(at, &insertion);
-    }
-    Some(text)
+    edits
 }
 
 /// Sets the traps for a command. It leaves `$?` as it was.
@@ -72,12 +98,16 @@ fn traps(command: &[String]) -> String {
     let answers = ANSWERS.into_iter().filter(|(name, _)| runs(name));
     let harmless = answers.map(|(_, code)| code).chain([0, READER_LEFT]);
     let harmless = Vec::from_iter(harmless.map(|code| code.to_string())).join("|");
+    // Without the file, as after `env -i`, the shell itself must fail.
+    let note = format!(
+        r#"{{ echo $kagero_code >>"${VARIABLE}"; }} 2>&- || {{ echo "exit code $kagero_code before a pipe" >&2; kill -USR1 $$; }}"#
+    );
     [
         // Inside `$(…)`, bash 5.2 loses the first `;` after a here-document. These two mean the same without it.
         "kagero_code=$?; kagero_code=$kagero_code".to_owned(),
         // SIGPIPE may hit the shell while it reports a crash, as in `./solve 2>&1 | ./judge`.
         format!("trap 'exit $(($? > 128 ? $? : {READER_LEFT}))' PIPE"),
-        format!(r#"trap 'kagero_code=$?; case $kagero_code in {harmless}) ;; *) echo $kagero_code >>"${VARIABLE}";; esac' EXIT"#),
+        format!("trap 'kagero_code=$?; case $kagero_code in {harmless}) ;; *) {note};; esac' EXIT"),
         "[ $kagero_code = 0 ] || (exit $kagero_code) && :".to_owned(),
     ]
     .join("; ")
@@ -100,14 +130,16 @@ mod tests {
     use super::*;
 
     /// Each line must do the same with the traps, and they must note that exit code.
-    fn check(shells: &[&str], lines: &[(&str, Option<i32>)]) {
+    fn expect(shells: &[&str], lines: &[(&str, Option<i32>)]) {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("codes");
         for (line, expected) in lines.iter().copied() {
+            check(line, &BTreeMap::new()).expect(line);
             for shell in shells {
                 let [before, after] = [line, &trapped(line).expect(line)].map(|line| {
                     let mut command = Command::new(shell);
-                    let output = command.args(["-c", line]).env(VARIABLE, &file).output();
+                    let output = command.args(["-c", line]).env(VARIABLE, &file);
+                    let output = output.env("SHELL", shell).output();
                     output.map(|it| (it.status, it.stdout)).unwrap()
                 });
                 assert_eq!(before, after, "{shell}: {line}");
@@ -172,7 +204,7 @@ mod tests {
                 Some(3),
             ),
         ];
-        check(&["sh", "bash"], &lines);
+        expect(&["sh", "bash"], &lines);
     }
 
     #[test]
@@ -191,7 +223,7 @@ mod tests {
             "time { exit 3; } |& cat >/dev/null",
             "exit 3 &>/dev/null <<<a | cat",
         ];
-        check(&["bash"], &lines.map(|line| (line, Some(3))));
+        expect(&["bash"], &lines.map(|line| (line, Some(3))));
     }
 
     #[test]
@@ -207,13 +239,16 @@ mod tests {
             "cat <<END\n$(sh -c 'exit 3 | cat')\nEND",
             "echo 3 | xargs -I % sh -c 'exit % | cat'",
             "eval 'exit 3 | cat'",
+            "A=1 command eval 'exit 3 | cat'",
+            "$SHELL -c 'exit 3 | cat'",
+            "busybox ash -c 'exit 3 | cat'",
         ];
-        check(&["sh", "bash"], &lines.map(|line| (line, Some(3))));
-        check(
+        expect(&["sh", "bash"], &lines.map(|line| (line, Some(3))));
+        expect(
             &["sh", "bash"],
             &[("sh -c 'yes | grep -v n | head -1'", None)],
         );
-        check(
+        expect(
             &["bash"],
             &[(r"sh -c $'echo \'|\'\nexit 3 | cat'", Some(3))],
         );
@@ -225,10 +260,53 @@ mod tests {
             ("sh -c 'false && grep a' | cat", Some(1)),
             ("echo a | sh -c 'grep b' | cat", None),
             ("timeout 0.1 sh -c 'cd /; sleep 1' | cat", None),
-            ("echo 7 | xargs -I X sh -c 'echo X | cat' 2>&1", None),
-            ("echo 7 | xargs -rIi sh -c 'echo i | cat' 2>&1", None),
+            ("echo 7 | xargs -I FILE sh -c 'echo FILE | cat'", None),
+            ("echo 7 | xargs -I X sh -c 'echo X'", None),
+            ("env -i sh -c 'echo a | cat'", None),
+            ("A='echo a'; sh -c \"$A\" | cat", None),
+            ("A='set -o pipefail; : | :'; bash -c \"$A\" | cat", None),
         ];
-        check(&["sh", "bash"], &lines);
+        expect(&["sh", "bash"], &lines);
+        let timed = "{ time -p echo a |& cat; } 2>/dev/null";
+        expect(&["bash"], &[(timed, None)]);
+    }
+
+    #[test]
+    fn a_shell_that_has_lost_the_file_fails_with_its_writer() {
+        for shell in ["sh", "bash"] {
+            let line = trapped(&format!("env -i {shell} -c 'exit 3 | cat'")).unwrap();
+            let output = Command::new(shell).args(["-c", &line]).output().unwrap();
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success(), "{said}");
+            assert!(said.contains("exit code 3 before a pipe"), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_pipe_that_cannot_be_watched_is_refused() {
+        for line in [
+            r#"A='exit 3 | cat'; sh -c "$A""#,
+            r#"A='exit 3 | cat'; eval "$A""#,
+            r#"sh -c 'A="exit 3 | cat"; eval $A'"#,
+            "eval exit 3 '|' cat",
+            "${SHELL} -c 'exit 3 | cat'",
+            "sh <<END\nexit 3 | cat\nEND",
+            "bash -s a <<<'exit 3 | cat'",
+            "echo 'exit 3 | cat' | sh -e",
+            "echo 'exit 3 | cat' | xargs -0 sh -c",
+        ] {
+            let refusal = check(line, &BTreeMap::new()).expect_err(line).to_string();
+            assert!(refusal.contains("set -o pipefail"), "{line}: {refusal}");
+        }
+        let variables = [("A".to_owned(), "exit 3 | cat".to_owned())].into();
+        for (line, expected) in [
+            ("eval $A", "set -o pipefail"),
+            ("ls | xargs -rIi sh -c 'cat i | wc'", "xargs -I i"),
+            ("xargs -I X sh -c 'cat X | wc'", "xargs -I X"),
+        ] {
+            let refusal = check(line, &variables).expect_err(line).to_string();
+            assert!(refusal.contains(expected), "{line}: {refusal}");
+        }
     }
 
     #[test]
@@ -250,13 +328,13 @@ mod tests {
                 None,
             ),
         ];
-        check(&["bash"], &lines);
+        expect(&["bash"], &lines);
         let reads_input = "echo a ${PIPESTATUS:+} | (cat; exit 3) 2>&1 | cat";
         let lines = [
             (reads_input, Some(3)),
             ("yes ${PIPESTATUS:+} | cat | head -1", None),
         ];
-        check(&["sh", "bash"], &lines);
+        expect(&["sh", "bash"], &lines);
     }
 
     #[test]
