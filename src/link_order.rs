@@ -34,7 +34,7 @@ pub fn main() -> io::Result<ExitCode> {
     let output = arguments.iter().skip_while(|it| *it != "-o").nth(1);
     let order = PathBuf::from(output.ok_or(io::ErrorKind::InvalidInput)?).with_extension("order");
     let functions = ordered_functions(&arguments)?;
-    // Zig refuses lld's options for a list of symbols.
+    // Zig refuses lld's options for a list of symbols. A script says the same, but adds most of a minute to the link.
     let (text, options) = if is_zig {
         (linker_script(&functions), &["-T"][..])
     } else {
@@ -63,11 +63,14 @@ fn ordered_functions(arguments: &[String]) -> io::Result<Vec<Function>> {
         it.rsplit_once('.')
             .is_some_and(|it| matches!(it.1, "rlib" | "o"))
     };
-    // It complains about the members of libraries that are no objects, and fails for them.
     let listed = Command::new("nm")
         .args(["--defined-only", "--no-sort", "--format=sysv"])
         .args(arguments.iter().filter(is_input))
         .output()?;
+    if !listed.status.success() {
+        let reason = String::from_utf8_lossy(&listed.stderr);
+        return Err(io::Error::other(format!("nm has failed: {reason}")));
+    }
     let placed = |row: &str| {
         let (symbol, section) = (row.split_once('|')?.0.trim(), row.rsplit_once('|')?.1);
         let place = *places.get(&key(symbol.as_bytes()))?;
@@ -76,6 +79,11 @@ fn ordered_functions(arguments: &[String]) -> io::Result<Vec<Function>> {
     };
     let table = String::from_utf8_lossy(&listed.stdout);
     let mut hot: Vec<_> = table.lines().filter_map(placed).collect();
+    if hot.is_empty() {
+        return Err(io::Error::other(
+            "nm lists no function of link_order.txt: install binutils that know this processor",
+        ));
+    }
     hot.sort_unstable();
     let function = |(_, symbol, section)| Function { symbol, section };
     Ok(hot.into_iter().map(function).collect())
