@@ -36,12 +36,11 @@ pub fn check(line: &str, variables: &BTreeMap<String, String>) -> anyhow::Result
             "with `xargs -I {mark}`, a crash before a `|` would go unnoticed: choose a placeholder such as % or @"
         );
     }
-    let is_unguarded = |text: &str| text.contains('|') && !text.contains("pipefail");
-    let may_be_pipe = script.has_quoted_bar || variables.values().any(|it| is_unguarded(it));
+    let is_in_variable = variables.values().any(|it| shell::may_be_pipeline(it));
     ensure!(
-        !(script.has_unread && may_be_pipe) || line.contains("pipefail"),
-        "a shell gets some of its commands only while it runs, so a crash before their `|` would go unnoticed: \
-         write the pipeline directly into the line, or begin those commands with `set -o pipefail`"
+        !(script.has_unread && (script.has_quoted_pipeline || is_in_variable)),
+        "a crash before a `|` would go unnoticed, because the pipeline is for another shell than sh or bash, or reaches \
+         it only while the case runs: write the pipeline directly into the line, or start that shell as `bash -o pipefail`"
     );
     Ok(())
 }
@@ -138,8 +137,7 @@ mod tests {
             for shell in shells {
                 let [before, after] = [line, &trapped(line).expect(line)].map(|line| {
                     let mut command = Command::new(shell);
-                    let output = command.args(["-c", line]).env(VARIABLE, &file);
-                    let output = output.env("SHELL", shell).output();
+                    let output = command.args(["-c", line]).env(VARIABLE, &file).output();
                     output.map(|it| (it.status, it.stdout)).unwrap()
                 });
                 assert_eq!(before, after, "{shell}: {line}");
@@ -240,8 +238,6 @@ mod tests {
             "echo 3 | xargs -I % sh -c 'exit % | cat'",
             "eval 'exit 3 | cat'",
             "A=1 command eval 'exit 3 | cat'",
-            "$SHELL -c 'exit 3 | cat'",
-            "busybox ash -c 'exit 3 | cat'",
         ];
         expect(&["sh", "bash"], &lines.map(|line| (line, Some(3))));
         expect(
@@ -283,6 +279,21 @@ mod tests {
     }
 
     #[test]
+    fn a_bar_that_hides_no_crash_is_accepted() {
+        for line in [
+            r#"bash -c "./solve $KAGERO_CASE" | grep -E 'Score|Time'"#,
+            r#"eval "$(opam env)"; ./solve | awk '$1 == 1 || $2 == 2'"#,
+            "bash run.sh -s 5 | ./judge 'a|b'",
+            r#"./solve | "$PYTHON" -c 'import re; print(re.findall("a|b", input()))'"#,
+            "zsh -o pipefail -c './solve | ./judge'",
+            r#"A='./solve | ./judge'; bash -o pipefail -c "$A""#,
+            "bash -o pipefail <<END\n./solve | ./judge\nEND",
+        ] {
+            check(line, &BTreeMap::new()).expect(line);
+        }
+    }
+
+    #[test]
     fn a_pipe_that_cannot_be_watched_is_refused() {
         for line in [
             r#"A='exit 3 | cat'; sh -c "$A""#,
@@ -290,17 +301,20 @@ mod tests {
             r#"sh -c 'A="exit 3 | cat"; eval $A'"#,
             "eval exit 3 '|' cat",
             "${SHELL} -c 'exit 3 | cat'",
+            "/bin/zsh -ec 'exit 3 | cat'",
+            "flock lock -c 'exit 3 | cat'",
+            r#"set -o pipefail; A='exit 3 | cat'; $SHELL -c "$A""#,
             "sh <<END\nexit 3 | cat\nEND",
             "bash -s a <<<'exit 3 | cat'",
             "echo 'exit 3 | cat' | sh -e",
             "echo 'exit 3 | cat' | xargs -0 sh -c",
         ] {
             let refusal = check(line, &BTreeMap::new()).expect_err(line).to_string();
-            assert!(refusal.contains("set -o pipefail"), "{line}: {refusal}");
+            assert!(refusal.contains("bash -o pipefail"), "{line}: {refusal}");
         }
         let variables = [("A".to_owned(), "exit 3 | cat".to_owned())].into();
         for (line, expected) in [
-            ("eval $A", "set -o pipefail"),
+            ("eval $A", "bash -o pipefail"),
             ("ls | xargs -rIi sh -c 'cat i | wc'", "xargs -I i"),
             ("xargs -I X sh -c 'cat X | wc'", "xargs -I X"),
         ] {

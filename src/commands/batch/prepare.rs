@@ -125,8 +125,13 @@ impl RunArgs {
             ("--scorer", plan.scorer.as_ref()),
             ("--build", plan.build.as_ref()),
         ] {
-            if let Some(line) = line {
-                pipes::check(line, &plan.env).context(name)?;
+            let checked = line.map_or(Ok(()), |line| pipes::check(line, &plan.env));
+            match checked.context(name) {
+                // An older release has begun the run, and its lines cannot change.
+                Err(error) if self.resume.is_some() => {
+                    print_stderr(format_args!("warning: {error:#}"));
+                }
+                checked => checked?,
             }
         }
         let (input_digest, largest_input_bytes) = cases.survey()?;

@@ -11,6 +11,12 @@ const OPERATORS: [&str; 24] = [
 ];
 /// The command after these words runs in the same shell.
 const KEEP_SHELL: [&str; 4] = ["command", "builtin", "time", "-p"];
+/// These run the line after `-c`, by rules of their own or with the user's shell.
+const FOREIGN_SHELLS: [&str; 7] = ["zsh", "ksh", "ash", "fish", "flock", "script", "su"];
+/// A `|` in their arguments belongs to a pattern.
+const FILTERS: [&str; 6] = ["grep", "egrep", "rg", "sed", "awk", "jq"];
+/// The option with which a shell itself reports a crash before a `|`.
+const PIPEFAIL: &str = "pipefail";
 /// What ends an arm of `case`.
 const ARM_ENDS: [&str; 4] = [";;", ";&", ";;&", "esac"];
 
@@ -34,8 +40,8 @@ pub struct Script {
     pub writers: Vec<Writer>,
     /// Whether it gives a shell commands that only the run will show, as `sh -c "$LINE"` and `cat lines | sh` do.
     pub has_unread: bool,
-    /// Whether a `|` stands in a text, which may become such a command.
-    pub has_quoted_bar: bool,
+    /// Whether it has a text that [`may_be_pipeline`].
+    pub has_quoted_pipeline: bool,
     /// What `xargs -I` replaces in the lines that have writers.
     pub placeholders: Vec<String>,
 }
@@ -103,14 +109,12 @@ impl Script {
 }
 
 pub fn is_shell(program: &str) -> bool {
-    let name = program.rsplit('/').next();
-    matches!(name, Some("sh" | "bash" | "dash"))
+    is_among(program, &["sh", "bash", "dash"])
 }
 
-/// Whether it reads the lines that `sh` does.
-fn takes_lines(program: &str) -> bool {
+fn is_among(program: &str, names: &[&str]) -> bool {
     let name = program.rsplit('/').next();
-    is_shell(program) || matches!(name, Some("ash" | "ksh" | "zsh" | "$SHELL" | "$BASH"))
+    name.is_some_and(|it| names.contains(&it))
 }
 
 /// The words after `eval`, if that is the command.
@@ -120,26 +124,38 @@ fn evaluated(words: &[String]) -> Option<&[String]> {
     (words[program] == "eval").then(|| &words[program + 1..])
 }
 
-/// Whether this command runs lines that are not written in it: `eval` with several words, a shell that reads its input,
-/// or a variable before `-c`, which may name a shell.
+/// Whether this command runs lines that are not written in it, as a shell does that reads its input.
 fn hides_lines(words: &[String]) -> bool {
-    let is_option = |word: &String| word.starts_with(['-', '+']) || word.starts_with("/dev/");
     let reads_input = |shell: usize| {
-        let options = &words[shell + 1..];
-        options.iter().all(is_option) || options.iter().any(|it| it == "-s")
+        let is_option = |word: &&String| word.starts_with(['-', '+']) || word.starts_with("/dev/");
+        let rest = &words[shell + 1..];
+        let options = Vec::from_iter(rest.iter().take_while(is_option));
+        options.len() == rest.len() || options.iter().any(|it| *it == "-s")
     };
-    let is_unknown = |[name, option, line]: &[String; 3]| {
-        name.starts_with('$') && !takes_lines(name) && option == "-c" && line.contains('|')
-    };
-    let shell = words.iter().rposition(|word| takes_lines(word));
-    evaluated(words).is_some_and(|it| it.len() > 1)
-        || shell.is_some_and(reads_input)
-        || words.array_windows().any(is_unknown)
+    let shell = words.iter().rposition(|word| is_shell(word));
+    evaluated(words).is_some_and(|it| it.len() > 1) || shell.is_some_and(reads_input)
+}
+
+/// Whether the word after these is a line for a program whose syntax is not that of `sh`, or not known.
+fn foreign_line_follows(words: &[String]) -> bool {
+    let is_foreign = |word: &String| word.starts_with('$') || is_among(word, &FOREIGN_SHELLS);
+    let is_option =
+        |word: &String| word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
+    words.last().is_some_and(is_option) && words.iter().any(is_foreign)
+}
+
+/// Whether a shell that is given this text could hide a crash before a `|`.
+pub fn may_be_pipeline(text: &str) -> bool {
+    text.contains('|') && !text.contains(PIPEFAIL) && !Script::read(text).writers.is_empty()
+}
+
+fn has_pipefail(words: &[String]) -> bool {
+    words.iter().any(|word| word == PIPEFAIL)
 }
 
 /// Whether the word after these is a line for the shell, as after `eval`, `sh -c` or `timeout 5 bash -o pipefail -ec`.
 pub fn line_follows(words: &[String]) -> bool {
-    let Some(shell) = words.iter().rposition(|word| takes_lines(word)) else {
+    let Some(shell) = words.iter().rposition(|word| is_shell(word)) else {
         return evaluated(words).is_some_and(<[_]>::is_empty);
     };
     let (mut options, mut takes_line) = (words[shell + 1..].iter(), false);
@@ -266,8 +282,8 @@ impl<'a> Reader<'a> {
 
     fn finish(&mut self, command: Command) {
         if command != Command::default() {
-            self.script.has_unread |= hides_lines(&command.words);
-            self.script.has_quoted_bar |= command.inputs.iter().any(|it| it.contains('|'));
+            self.script.has_unread |= hides_lines(&command.words) && !has_pipefail(&command.words);
+            self.script.has_quoted_pipeline |= command.inputs.iter().any(|it| may_be_pipeline(it));
             self.script.commands.push(command);
         }
     }
@@ -279,8 +295,12 @@ impl<'a> Reader<'a> {
             (Some(word), _) => {
                 if line_follows(&command.words) {
                     self.adopt_line(&word, &command.words);
-                } else {
-                    self.script.has_quoted_bar |= word.text.contains('|');
+                } else if !command.words.iter().any(|it| is_among(it, &FILTERS)) {
+                    let is_pipeline = word.text == "|" || may_be_pipeline(&word.text);
+                    self.script.has_quoted_pipeline |= is_pipeline;
+                    self.script.has_unread |= (is_pipeline || token.raw.starts_with("\"$"))
+                        && foreign_line_follows(&command.words)
+                        && !has_pipefail(&command.words);
                 }
                 command.words.push(word.text);
             }
@@ -386,7 +406,7 @@ impl<'a> Reader<'a> {
             }
             let text = &self.text[start..end];
             self.script.documents.push(text.to_owned());
-            self.script.has_quoted_bar |= text.contains('|');
+            self.script.has_quoted_pipeline |= may_be_pipeline(text);
             if document.is_expanded {
                 let mut inner = Reader::new(text);
                 inner.quoted(None, &mut Word::default());
@@ -405,10 +425,10 @@ impl<'a> Reader<'a> {
     /// Reads a word that the command `before` it hands to a shell.
     fn adopt_line(&mut self, word: &Word, before: &[String]) {
         let mut inner = Script::read(&word.text);
-        inner.has_quoted_bar &= inner.has_unread;
+        inner.has_quoted_pipeline &= inner.has_unread;
         let is_expanded = |(at, _): (usize, _)| !matches!(word.sources[at].1, Quote::Single);
         // The outer shell may put any commands there.
-        inner.has_unread |= word.text.match_indices('$').any(is_expanded);
+        inner.has_unread |= word.text.match_indices('$').any(is_expanded) && !has_pipefail(before);
         if !inner.writers.is_empty() {
             inner.placeholders.extend(placeholder(before));
         }
@@ -421,7 +441,7 @@ impl<'a> Reader<'a> {
 
     fn adopt_pipes(&mut self, inner: Script, make_ours: impl Fn(&mut Place)) {
         self.script.has_unread |= inner.has_unread;
-        self.script.has_quoted_bar |= inner.has_quoted_bar;
+        self.script.has_quoted_pipeline |= inner.has_quoted_pipeline;
         self.script.placeholders.extend(inner.placeholders);
         for mut writer in inner.writers {
             make_ours(&mut writer.start);
@@ -606,8 +626,6 @@ mod tests {
             ("python3 -c", false),
             ("eval", true),
             ("A=1 command eval", true),
-            ("$SHELL -c", true),
-            ("/bin/zsh -c", true),
             ("echo eval", false),
         ] {
             let words: Vec<_> = words.split(' ').map(str::to_owned).collect();
