@@ -17,6 +17,8 @@ from requests import APPLY, running_pod
 from rights import AS_EVE, EVE, RBAC, grant, rule
 
 TEMPLATES = f"{DEFAULT}/podtemplates"
+# As in Kubernetes, a deleted namespace keeps its objects for so long.
+EMPTYING_DELAY_SECONDS = 5
 # Another administrator.
 AS_MALLORY = "Impersonate-User: mallory\r\nImpersonate-Group: system:masters\r\n"
 # 45,000 values: 227 KB as JSON, and 30 MB when decoded.
@@ -94,17 +96,19 @@ def slow_policy_on_many_connections(attacker):
     bind(attacker, "p")
 
     def delete_namespace(name):
-        attacker.must("DELETE", f"/api/v1/namespaces/{name}", node=attacker.follower)
-        until("the namespace is gone", lambda: attacker.ask("GET", f"/api/v1/namespaces/{name}")[0] == 404)
+        path = f"/api/v1/namespaces/{name}"
+        expect_fast(f"the namespace `{name}` is deleted", lambda: attacker.must("DELETE", path, node=attacker.follower))
+        time.sleep(EMPTYING_DELAY_SECONDS)
+        expect_fast("it is emptied", lambda: until("the namespace is gone", lambda: attacker.ask("GET", path)[0] == 404))
 
     for name in ("before", "during"):
         attacker.must("POST", "/api/v1/namespaces", named(name))
-    expect_fast("a namespace is deleted before the attack", lambda: delete_namespace("before"))
+    delete_namespace("before")
     clients = connections(attacker, 300, AS_MALLORY)
     send_on_all(clients, 3, "POST", f"{SECRETS}?dryRun=All", json.dumps(named("s")))
     time.sleep(0.5)
-    expect_fast("a namespace is deleted", lambda: delete_namespace("during"))
     expect_fast("a namespace is created", lambda: attacker.must("POST", "/api/v1/namespaces", named("new")))
+    delete_namespace("during")
 
 
 def large_yaml_on_many_connections(attacker):
