@@ -46,6 +46,6 @@ pub use message::{Chunk, Message};
 pub use node::Raft;
 pub use recovery::{
     Evidence, MemberReport, MemberState, Position, ProcessInfo, RaftSummary, RecoveryPlan,
-    RecoveryRefused, RecoveryReport, plan_recovery,
+    RecoveryRefused, RecoveryReport, can_elect, plan_recovery,
 };
 pub use types::*;

@@ -59,6 +59,13 @@ pub struct Position {
     pub index: Index,
 }
 
+impl Position {
+    /// Whether there is a log. A peer that has joined a later epoch has a high position before it has any state.
+    pub fn has_state(self) -> bool {
+        self.index > 0
+    }
+}
+
 /// Identifies a process in terms that an operator knows: node name, machine and address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessInfo {
@@ -89,6 +96,27 @@ pub struct RaftSummary {
     pub commit: Index,
     /// The newest configuration in its log.
     pub configuration: Configuration,
+}
+
+/// Whether these peers will elect a leader by themselves. `newest` is the configuration of the most complete log.
+///
+/// A majority of that configuration is not enough. If only a learner has it, the voters still go by an earlier one.
+pub fn can_elect(newest: &Configuration, peers: &[(PeerId, &RaftSummary)]) -> bool {
+    let can_win = |(candidate, own): &(PeerId, &RaftSummary)| {
+        let grants = |id| {
+            peers.iter().any(|(voter, summary)| {
+                *voter == id
+                    && !summary.frozen
+                    && summary.cluster.epoch == own.position.epoch
+                    && summary.position <= own.position
+            })
+        };
+        grants(*candidate)
+            && own.configuration.is_voter(*candidate)
+            && own.configuration.is_quorum(grants)
+    };
+    let can_vote = |id| peers.iter().any(|it| it.0 == id && !it.1.frozen);
+    newest.is_quorum(can_vote) && peers.iter().any(can_win)
 }
 
 /// A node's answer to the recovery coordinator.
@@ -333,13 +361,10 @@ impl Planner<'_> {
     fn plan(&self) -> Result<RecoveryPlan, RecoveryRefused> {
         // Find the most complete log. It has every committed entry that any reported log has, because elections compare
         // logs in the same way. So this log's configuration is the newest committed configuration, or a later one.
-        let all_summaries = self.summaries.iter();
-        let most_complete = all_summaries.max_by_key(|(_, summary)| summary.position);
-        let (report, best_summary) = most_complete.ok_or(RecoveryRefused::NoReplica)?;
+        let logs = self.summaries.iter().filter(|it| it.1.position.has_state());
+        let most_complete = logs.max_by_key(|(_, summary)| summary.position);
+        let (report, best_summary) = most_complete.ok_or(RecoveryRefused::NoState)?;
         let configuration = &best_summary.configuration;
-        if best_summary.position.index == 0 {
-            return Err(RecoveryRefused::NoState);
-        }
         self.ensure_majority_is_lost(configuration)?;
         self.check_declared_dead(configuration)?;
         let mut members = self.members(configuration)?;
@@ -349,8 +374,8 @@ impl Planner<'_> {
         });
         // If the most complete log belongs to a removed peer, add that peer, but only if some member survives. The
         // member promises the epoch to one winner only, which keeps two removed peers from both starting it.
-        let best_member_position = member_positions.max();
-        if best_member_position.is_some_and(|position| position < best_summary.position) {
+        let best_member_position = member_positions.max_by_key(|it| (it.has_state(), *it));
+        if best_member_position.is_some_and(|position| position != best_summary.position) {
             let is_voter = false;
             members.insert(report.id, surviving_member(report, best_summary, is_voter));
         }
@@ -365,10 +390,8 @@ impl Planner<'_> {
                 MemberState::Survives(summary) => Some((summary.position, member.is_voter, *id)),
                 MemberState::Dead(_) => None,
             });
-        let (position, _, winner) = survivors.max().ok_or(RecoveryRefused::NoState)?;
-        if position.index == 0 {
-            return Err(RecoveryRefused::NoState);
-        }
+        let best = survivors.filter(|it| it.0.has_state()).max();
+        let (position, _, winner) = best.ok_or(RecoveryRefused::NoState)?;
         let summaries = || self.summaries.iter().map(|(_, summary)| *summary);
         let used_epochs = summaries().map(|summary| summary.promised.max(summary.cluster.epoch));
         Ok(RecoveryPlan {
@@ -398,15 +421,16 @@ impl Planner<'_> {
         process.map_or_else(|| id.to_string(), |process| process.name.clone())
     }
 
-    /// Fails if a quorum of the voters answers and may still vote.
+    /// Fails if the peers that answer [`can_elect`] a leader.
     fn ensure_majority_is_lost(
         &self,
         configuration: &Configuration,
     ) -> Result<(), RecoveryRefused> {
-        let can_vote = |id| self.summary(id).is_some_and(|summary| !summary.frozen);
-        if !configuration.is_quorum(can_vote) {
+        let peers = Vec::from_iter(self.summaries.iter().map(|it| (it.0.id, it.1)));
+        if !can_elect(configuration, &peers) {
             return Ok(());
         }
+        let can_vote = |id| self.summary(id).is_some_and(|summary| !summary.frozen);
         let voters = || configuration.voters.union(&configuration.outgoing);
         Err(RecoveryRefused::MajorityLives {
             answering: voters().filter(|id| can_vote(**id)).count(),

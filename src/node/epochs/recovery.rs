@@ -494,7 +494,10 @@ impl Dependencies {
         let log_ends: Result<BTreeMap<_, _>, _> = join_all(requests).await.into_iter().collect();
         let log_ends = log_ends?;
         let winner_position = log_ends[&plan.winner];
-        if log_ends.values().any(|end| *end > winner_position) {
+        if log_ends
+            .values()
+            .any(|end| end.has_state() && *end > winner_position)
+        {
             return Err(conflict(
                 "a log grew while the survivors were asked; no recovery was started, try again",
             ));

@@ -300,6 +300,33 @@ fn recovery_is_refused_if_a_majority_is_alive() {
 }
 
 #[test]
+fn recovery_is_allowed_if_only_a_learner_knows_that_the_living_voters_suffice() {
+    let mut case = Case::new(&[4], &[(1, 4, 8), (2, 4, 8), (4, 4, 9)]).with_declared_dead(&["n3"]);
+    for number in [1, 2] {
+        case.summary(number).configuration.outgoing = [id(3)].into();
+    }
+    assert_eq!(case.plan().unwrap().winner, id(4));
+}
+
+#[test]
+fn a_peer_that_has_joined_a_later_epoch_without_its_state_neither_votes_nor_wins() {
+    for has_earlier_state in [true, false] {
+        let mut case = Case::new(&[], &[(1, 4, 9), (2, 4, 8)]).with_declared_dead(&["n3"]);
+        for number in [1, 2] {
+            case.summary(number).cluster.epoch = 1;
+        }
+        if !has_earlier_state {
+            case.summary(2).position = Position {
+                epoch: 1,
+                ..Position::default()
+            };
+        }
+        let plan = case.plan().unwrap();
+        assert_eq!((plan.winner, plan.from.epoch, plan.epoch), (id(1), 0, 2));
+    }
+}
+
+#[test]
 fn recovery_is_allowed_if_a_living_majority_has_promised_a_later_epoch() {
     let mut case = Case::new(&[], &[(1, 4, 8), (2, 4, 9)]).with_declared_dead(&["n3"]);
     for number in [1, 2] {

@@ -11,6 +11,7 @@ use kagero_protocol::gate::TOLERANT_VOTERS_MIN;
 use kagero_protocol::standing::{Backing, ListedNode, Members, Memory};
 use kagero_raft::{
     MemberReport, MemberState, PeerId, Position, RaftSummary, RecoveryPlan, RecoveryReport,
+    can_elect,
 };
 
 use crate::death::{describe_lookalike, proof_of_death};
@@ -120,14 +121,14 @@ pub fn decide(answers: &[Testimony]) -> Result<Verdict, Obstacle> {
         )
     };
     let (winner, best) = summaries().max_by_key(rank).ok_or(Obstacle::Settling)?;
-    let can_vote = |id| summaries().any(|(answer, summary)| answer.id == id && !summary.frozen);
-    if best.configuration.is_quorum(can_vote)
+    let peers = Vec::from_iter(summaries().map(|(answer, summary)| (answer.id, summary)));
+    if can_elect(&best.configuration, &peers)
         || summaries().any(|(_, summary)| summary.hears_leader)
         || answers.iter().any(|answer| answer.is_busy)
     {
         return Err(Obstacle::Settling);
     }
-    if best.position.index == 0 {
+    if !best.position.has_state() {
         // The survivors have dropped their logs for an epoch whose leader was lost before it sent them its state.
         let has_copy = |answer: &Testimony| answer.can_back() && answer.state().is_some();
         let can_restore = answers.iter().any(has_copy);
@@ -202,7 +203,7 @@ pub fn supersede_attempts(
     }
     for answer in answers {
         if let Some(summary) = &answer.summary
-            && summary.position.index > 0
+            && summary.position.has_state()
             && let Some(report) = reports
                 .values()
                 .find(|it| it.id == answer.id && it.process.name == answer.node.name)
