@@ -1,6 +1,6 @@
 //! Builds responses as Kubernetes does, with `Status` bodies, and `Warning` and `Retry-After` headers.
 
-use actix_web::body::SizedStream;
+use actix_web::body::{BoxBody, SizedStream};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderValue};
 use actix_web::{Error, HttpResponse, HttpResponseBuilder};
@@ -37,7 +37,9 @@ pub(crate) fn json(body: impl Into<Bytes>) -> HttpResponse {
 
 /// A `200 OK` response with this JSON text, which is passed to the connection piece by piece.
 pub(crate) fn in_pieces(text: Pieces) -> HttpResponse {
-    with_pieces(HttpResponse::Ok().content_type(JSON.clone()), text)
+    HttpResponse::Ok()
+        .content_type(JSON.clone())
+        .body(body_of(text))
 }
 
 /// Builds a response whose body may have many megabytes, such as an OpenAPI document. The body is passed on in pieces,
@@ -48,16 +50,16 @@ pub(crate) fn with_large_body(
     body: Bytes,
     budget: &MemoryBudget,
 ) -> Result<HttpResponse, Status> {
-    Ok(with_pieces(builder, budget.hold_shared_text(body)?.into()))
+    Ok(builder.body(body_of(budget.hold_shared_text(body)?.into())))
 }
 
-fn with_pieces(builder: &mut HttpResponseBuilder, mut text: Pieces) -> HttpResponse {
+pub(super) fn body_of(mut text: Pieces) -> BoxBody {
     if let Some(text) = text.take_if_single() {
-        return builder.body(text);
+        return BoxBody::new(text);
     }
     let bytes = text.len() as u64;
     let pieces = stream::iter(text.map(Ok::<_, Error>));
-    builder.body(SizedStream::new(bytes, pieces))
+    BoxBody::new(SizedStream::new(bytes, pieces))
 }
 
 /// A `200 OK` response with this JSON value.

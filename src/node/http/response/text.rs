@@ -115,6 +115,12 @@ impl From<Bytes> for Pieces {
     }
 }
 
+impl FromIterator<Bytes> for Pieces {
+    fn from_iter<T: IntoIterator<Item = Bytes>>(pieces: T) -> Self {
+        Self(pieces.into_iter().collect())
+    }
+}
+
 impl Pieces {
     /// Removes and returns the whole text, if it is a single piece.
     pub(crate) fn take_if_single(&mut self) -> Option<Bytes> {

@@ -5,13 +5,16 @@
 use std::fmt::Write as _;
 
 use actix_web::HttpResponse;
-use actix_web::body::{BodySize, BoxBody, MessageBody, to_bytes};
+use actix_web::body::{BodySize, MessageBody};
 use actix_web::http::header::{self, HeaderValue};
 use bytes::Bytes;
+use futures::{TryStreamExt, stream};
 use kagero_resource::Status;
 use kagero_resource::schema::document;
 use serde_json::Value;
 
+use super::answer;
+use super::text::Pieces;
 use crate::context::Context;
 
 /// The media type of YAML.
@@ -27,20 +30,26 @@ pub(crate) async fn rewrite(
     context: &Context,
     response: HttpResponse,
 ) -> Result<HttpResponse, Status> {
-    let (mut head, body) = response.into_parts();
+    let (mut head, mut body) = response.into_parts();
     let content_type = HeaderValue::from_static(CONTENT_TYPE);
     head.headers_mut()
         .insert(header::CONTENT_TYPE, content_type);
     if !matches!(body.size(), BodySize::Sized(_)) {
         return Ok(head.set_body(body));
     }
-    let json = to_bytes(body).await;
-    let json = json.map_err(|error| Status::internal(error.to_string()))?;
-    let source = json.clone();
-    let convert = move || Some(text_of(&document::list_from_json(&source).ok()?.value));
+    // The pieces are counted, or shared with the store. A joined copy is neither, so it lives only within the job.
+    let pieces = stream::poll_fn(move |cx| body.as_pin_mut().poll_next(cx));
+    let pieces = pieces.map_err(|error| Status::internal(error.to_string()));
+    let pieces: Vec<Bytes> = pieces.try_collect().await?;
+    let json: Pieces = pieces.iter().cloned().collect();
+    let convert = move || {
+        Some(text_of(
+            &document::list_from_json(&pieces.concat()).ok()?.value,
+        ))
+    };
     let yaml = context.run(json.len(), convert).await?;
-    let yaml: Option<Bytes> = yaml.and_then(|text| context.budget.hold_text(text).ok());
-    Ok(head.set_body(BoxBody::new(yaml.unwrap_or(json))))
+    let yaml = yaml.and_then(|text| context.budget.hold_text(text).ok());
+    Ok(head.set_body(answer::body_of(yaml.map_or(json, Pieces::from))))
 }
 
 fn text_of(value: &Value) -> String {
