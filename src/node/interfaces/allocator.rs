@@ -3,22 +3,18 @@
 //! mimalloc returns free pages only during an allocation. It does so once per 10,000 allocations, and counts only those
 //! that miss its fast path. An idle node allocates too rarely to reach that count. For example, after 120,000 objects
 //! had been created and deleted, Kagero's state store and its cache still held 42 MB, although only 18 MB were in use.
-//!
-//! A direct call into mimalloc would need `unsafe`, so [`release_memory`] allocates until mimalloc returns its pages.
 
-use std::hint::black_box;
+use std::ffi::c_long;
+use std::sync::Mutex;
 use std::time::Duration;
 
+use mimalloc::sys::mi_option_purge_delay;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::timers;
 
-/// This many allocations always make mimalloc return its free pages. mimalloc's threshold (`generic_collect`) is
-/// 10,000, and mimalloc checks the threshold every 1,000 allocations. Each time it returns the pages of only a quarter of
-/// its arenas, and a node has one arena for each 16 MiB. All these allocations together take about 1 ms.
-const ALLOCATION_COUNT: usize = 4 * 11_000;
-/// The size of each allocation. It is too large for mimalloc's fast path (`MI_SMALL_SIZE_MAX`, 1 KiB).
-const ALLOCATION_BYTES: usize = 2 << 10;
+/// Each collection returns the pages of only a quarter of mimalloc's arenas, and a node has one arena for each 16 MiB.
+const COLLECTIONS: usize = 4;
 
 /// How often a lane looks whether the process has been busy.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -31,12 +27,25 @@ const CHECKS_PER_IDLE_RELEASE: u64 = 150;
 
 /// Returns this thread's unused memory to the operating system.
 pub fn release_memory() {
-    // Each allocation lives until the next is made. Otherwise mimalloc may free and fetch a whole page each time.
-    let mut newest = Vec::<u8>::new();
-    for _ in 0..ALLOCATION_COUNT {
-        newest = black_box(Vec::with_capacity(ALLOCATION_BYTES));
+    for _ in 0..COLLECTIONS {
+        mimalloc::collect(false);
     }
-    drop(newest);
+}
+
+/// Sets whether a free page is returned at once. That is slower, but a busy leader frees hundreds of megabytes in the
+/// seconds for which mimalloc keeps them.
+pub(crate) fn release_at_once(is_wanted: bool) {
+    /// The usual delay, while it is switched off.
+    static SUSPENDED: Mutex<Option<c_long>> = Mutex::new(None);
+    let mut suspended = SUSPENDED.lock().expect("the allocator does not panic");
+    if is_wanted && suspended.is_none() {
+        // Without a delay, mimalloc no longer looks for the pages that wait.
+        mimalloc::collect(true);
+        *suspended = Some(mimalloc::option_get(mi_option_purge_delay));
+        mimalloc::option_set(mi_option_purge_delay, 0);
+    } else if let Some(delay) = suspended.take_if(|_| !is_wanted) {
+        mimalloc::option_set(mi_option_purge_delay, delay);
+    }
 }
 
 /// Calls [`release_memory`] on this thread during and after work, for ever. The work of all threads counts, because

@@ -49,6 +49,10 @@ impl Machine for ThisMachine {
         Some(sizes.resident * procfs::page_size())
     }
 
+    fn set_nearly_short(&self, is_nearly_short: bool) {
+        crate::allocator::release_at_once(is_nearly_short);
+    }
+
     fn usage(&self) -> Option<Usage> {
         let busy_seconds = ticks_to_seconds(busy_ticks(&KernelStats::current().ok()?.total));
         let memory = Meminfo::current().ok()?;

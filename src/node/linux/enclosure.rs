@@ -56,6 +56,10 @@ impl Machine for Container {
         ThisMachine.resident_bytes()
     }
 
+    fn set_nearly_short(&self, is_nearly_short: bool) {
+        ThisMachine.set_nearly_short(is_nearly_short);
+    }
+
     fn open_files_max(&self) -> Option<u64> {
         ThisMachine.open_files_max()
     }

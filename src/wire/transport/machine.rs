@@ -15,6 +15,9 @@ pub trait Machine {
         None
     }
 
+    /// Says that this process's memory is nearly short, or no longer. While it is, freed memory must not stay resident.
+    fn set_nearly_short(&self, _is_nearly_short: bool) {}
+
     /// CPU time that the machine has used, and the memory that it uses; `None` if it is unknown.
     fn usage(&self) -> Option<Usage> {
         None
