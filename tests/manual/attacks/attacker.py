@@ -88,3 +88,9 @@ class Attacker:
             worker.join()
         if errors:
             raise errors[0]
+
+
+def make_privileged(attacker: Attacker) -> None:
+    """Allows the pods that Pod Security refuses by default, such as those whose probes name a host."""
+    privileged = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "privileged"}}}
+    attacker.must("PATCH", "/api/v1/namespaces/default", privileged, MERGE_PATCH)

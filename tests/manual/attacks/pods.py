@@ -8,7 +8,7 @@ import socket
 import threading
 import time
 
-from attacker import MERGE_PATCH, PODS, pod_spec
+from attacker import MERGE_PATCH, PODS, make_privileged, pod_spec
 from cluster import expect
 
 SECRETS = "/api/v1/namespaces/default/secrets"
@@ -243,8 +243,7 @@ def pods_that_call(attacker, answer, count, **fields):
                 connections[-1].sendall(answer)
 
     threading.Thread(target=serve, daemon=True).start()
-    privileged = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "privileged"}}}
-    attacker.must("PATCH", "/api/v1/namespaces/default", privileged, MERGE_PATCH)
+    make_privileged(attacker)
     containers = [{"name": f"c{number}", "image": "i", "command": ["sleep", "60"]} | fields for number in range(100)]
     spec = pod_spec(nodeName=real_node(attacker), containers=containers, terminationGracePeriodSeconds=600)
     attacker.repeat(lambda number: attacker.must("POST", PODS, named(f"p{number}", spec=spec)), count)

@@ -194,6 +194,6 @@ def forwarded_data_that_nobody_reads(attacker):
     # The first connection's first stream gets more than its queue holds, which must end that connection.
     send_until_closed(connections[0], (struct.pack(">II", 3, 1) + b"x") * 8)
     connections[0].settimeout(5)
-    with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
+    with contextlib.suppress(ConnectionError, ssl.SSLError):
         while connections[0].recv(65_536):
             pass

@@ -4,7 +4,7 @@ import json
 import time
 
 from admission import SECRETS, named, webhooks
-from attacker import PODS, pod_spec
+from attacker import PODS, make_privileged, pod_spec
 from cluster import expect
 
 # Each letter takes three bytes. A host may have 253 bytes.
@@ -14,6 +14,7 @@ LONGEST_HOST = LETTERS[:84]
 
 def hosts_of_probes(attacker):
     """The node parses a probe's URL each second. The first pod's host has a megabyte; the others are at the limits."""
+    make_privileged(attacker)
     for number, host in enumerate([f"{LETTERS}." * 330] + [LONGEST_HOST] * 30):
         probe = {"periodSeconds": 1, "httpGet": {"host": host, "port": 80, "path": "/a/.." * 1_600}}
         spec = pod_spec(nodeName=f"n{attacker.leader}")
