@@ -101,6 +101,8 @@ pub struct RaftSummary {
 /// Whether these peers will elect a leader by themselves. `newest` is the configuration of the most complete log.
 ///
 /// A majority of that configuration is not enough. If only a learner has it, the voters still go by an earlier one.
+/// A summary does not show whether a demoted voter may still campaign, so it counts as no candidate: a recovery that an
+/// election could have spared is safe.
 pub fn can_elect(newest: &Configuration, peers: &[(PeerId, &RaftSummary)]) -> bool {
     let can_win = |(candidate, own): &(PeerId, &RaftSummary)| {
         let grants = |id| {

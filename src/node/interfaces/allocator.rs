@@ -39,7 +39,7 @@ pub(crate) fn release_at_once(is_wanted: bool) {
     static SUSPENDED: Mutex<Option<c_long>> = Mutex::new(None);
     let mut suspended = SUSPENDED.lock().expect("the allocator does not panic");
     if is_wanted && suspended.is_none() {
-        // Without a delay, mimalloc no longer looks for the pages that wait.
+        // The new delay does not apply to the pages that wait already.
         mimalloc::collect(true);
         *suspended = Some(mimalloc::option_get(mi_option_purge_delay));
         mimalloc::option_set(mi_option_purge_delay, 0);

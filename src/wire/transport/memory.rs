@@ -232,8 +232,11 @@ impl Memory {
             let resident = gauge.machine.resident_bytes();
             let resident = resident.map_or(0, |bytes| bytes + books.reserved_bytes.load(Relaxed));
             books.resident_bytes.store(resident, Relaxed);
-            let is_nearly_short = self.accounts.usage().divisor() >= LIMIT_DIVISOR / 2;
-            gauge.machine.set_nearly_short(is_nearly_short);
+            // The step between these two changes nothing, because the change itself moves the reading.
+            let divisor = self.accounts.usage().divisor();
+            if divisor == 1 || divisor >= LIMIT_DIVISOR / 2 {
+                gauge.machine.set_nearly_short(divisor > 1);
+            }
         }
     }
 

@@ -24,15 +24,15 @@
 //!    claimed epoch and never will. This is certain.
 //! 2. That process is dead. Its successor proves that (`death.rs`). The
 //!    dead process may have begun the epoch before it died, and nodes that had joined by then could continue the epoch.
-//!    Two checks make that unlikely. First, neither the new process nor any of the claim's seeds has the epoch's state or
-//!    hears its leader, although that leader would contact them all within seconds. Second, the archive holds no data of the
+//!    Two checks make that unlikely. First, neither the new process nor any of the claim's seeds belongs to the epoch,
+//!    although the epoch's leader would contact them all within seconds. Second, the archive holds no data of the
 //!    epoch, although a leader writes its node list there at once. The remaining risk is an epoch whose first node died
 //!    within moments, and whose other voters are all cut off from all seeds and from the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kagero_raft::{ClusterId, PeerId, RaftSummary, RecoveryReport};
+use kagero_raft::{ClusterId, PeerId, RecoveryReport};
 use serde::{Deserialize, Serialize};
 
 use super::ListedNode;
@@ -245,8 +245,7 @@ impl EpochClaim {
         addresses.cloned().collect()
     }
 
-    /// Whether the epoch never began and never will, or has lost its only state with its founder. A node that has joined
-    /// such an epoch has nothing of it, and must be able to go on from the one before.
+    /// Whether the epoch never began and never will.
     ///
     /// `reports` must include the reports from the claim's [addresses](Self::addresses), keyed by the queried address.
     /// `has_archived_data` is true if the archive holds any data of this epoch or a later one.
@@ -261,14 +260,10 @@ impl EpochClaim {
                 .values()
                 .filter_map(|report| Some((report, report.summary.as_ref()?)))
         };
-        let shows_epoch = |it: &RaftSummary| {
-            let has_its_state = it.position.has_state() && it.position.epoch >= self.epoch;
-            it.cluster.id == self.cluster
-                && it.cluster.epoch >= self.epoch
-                && (has_its_state || it.hears_leader)
-        };
+        let is_claimed_or_later_epoch =
+            |cluster: ClusterId| cluster.id == self.cluster && cluster.epoch >= self.epoch;
         if self.purpose == Purpose::AlreadyRunning
-            || summaries().any(|(_, summary)| shows_epoch(summary))
+            || summaries().any(|(_, summary)| is_claimed_or_later_epoch(summary.cluster))
         {
             return false;
         }
@@ -298,6 +293,22 @@ impl EpochClaim {
         claimant_gave_up || (is_claimant_dead && all_seeds_answered && !has_archived_data)
     }
 
+    /// Like [`Self::epoch_never_began`], but a process that has joined the epoch and got nothing from it does not count.
+    /// So a recovery, which declares its losses, can skip an epoch whose founder died at once. The claim is not void.
+    pub(crate) fn has_left_no_state(
+        &self,
+        mut reports: BTreeMap<String, RecoveryReport>,
+        has_archived_data: bool,
+    ) -> bool {
+        for report in reports.values_mut() {
+            report.summary.take_if(|it| {
+                let has_its_state = it.position.has_state() && it.position.epoch >= self.epoch;
+                it.cluster.epoch >= self.epoch && !has_its_state && !it.hears_leader
+            });
+        }
+        self.epoch_never_began(&reports, has_archived_data)
+    }
+
     /// The error for a cluster that wants to save to the archive or to recover, but finds this claim of a later epoch.
     pub fn superseded_error(&self) -> ClaimRefused {
         ClaimRefused::Superseded {
@@ -321,7 +332,7 @@ impl EpochClaim {
 
 #[cfg(test)]
 mod tests {
-    use kagero_raft::{Configuration, Position, ProcessInfo};
+    use kagero_raft::{Configuration, Position, ProcessInfo, RaftSummary};
 
     use super::*;
 
@@ -440,17 +451,19 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_void_if_its_dead_claimant_has_given_its_state_to_nobody() {
-        let is_void = |epoch, index| {
+    fn a_recovery_skips_an_epoch_whose_dead_founder_has_given_its_state_to_nobody() {
+        let is_skipped = |epoch, index| {
             let (address, mut seed) = report_of("b:1", SEED, Some(3));
             let summary = seed.summary.as_mut().unwrap();
             (summary.position.epoch, summary.position.index) = (epoch, index);
             summary.hears_leader = false;
             let reports = [report_of("a:1", SUCCESSOR, None), (address, seed)].into();
-            claim(3, Purpose::Recovery).epoch_never_began(&reports, false)
+            let claim = claim(3, Purpose::Recovery);
+            assert!(!claim.epoch_never_began(&reports, false));
+            claim.has_left_no_state(reports, false)
         };
-        assert!(is_void(3, 0) && is_void(2, 9));
-        assert!(!is_void(3, 9));
+        assert!(is_skipped(3, 0) && is_skipped(2, 9));
+        assert!(!is_skipped(3, 9));
     }
 
     #[test]

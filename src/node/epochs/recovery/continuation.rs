@@ -114,6 +114,7 @@ pub fn decide(answers: &[Testimony]) -> Result<Verdict, Obstacle> {
     // As `plan_recovery` chooses the winner.
     let rank = |(answer, summary): &(&Testimony, &RaftSummary)| {
         (
+            summary.position.has_state(),
             summary.position,
             summary.configuration.is_voter(answer.id),
             answer.replica().is_some(),
@@ -166,10 +167,11 @@ pub fn decide(answers: &[Testimony]) -> Result<Verdict, Obstacle> {
         && let Some((coordinator, _)) = members.max_by_key(rank)
     {
         // A later epoch may have run on a disk that is lost.
-        let may_miss_epoch = was_attempted(answers, best.position.epoch)
-            && answers
-                .iter()
-                .any(|it| it.can_back() && it.state().is_none());
+        let may_miss_epoch = summaries().any(|it| it.1.cluster.epoch > best.position.epoch)
+            || was_attempted(answers, best.position.epoch)
+                && answers
+                    .iter()
+                    .any(|it| it.can_back() && it.state().is_none());
         return Ok(Verdict::Recover {
             coordinator: coordinator.id,
             position: best.position,

@@ -60,8 +60,11 @@ fn describe_possible_loss(plan: &RecoveryPlan, winner: &str) -> String {
     let dead_voters = voters
         .clone()
         .filter(|member| matches!(member.state, MemberState::Dead(_)));
+    let joined = plan.survivors().map(|(_, _, it)| it.cluster.epoch).max();
+    let skipped = joined.filter(|epoch| *epoch > plan.from.epoch);
+    let skipped = skipped.map_or(String::new(), |it| format!(", and all of epoch {it}"));
     format!(
-        "every write that was acknowledged after entry {} of term {}, where the log of {winner} ends: {} of {} voters \
+        "every write that was acknowledged after entry {} of term {}, where the log of {winner} ends{skipped}: {} of {} voters \
          are dead, and may have acknowledged writes that no survivor has",
         plan.position.index,
         plan.position.term,
