@@ -183,10 +183,11 @@ fn the_cluster_comes_back_from_storms_that_take_its_majority() {
 }
 
 /// In seed 55, only a standby has the configuration in which the living voters are a majority. In seed 73, a recovery's
-/// winner dies after others have joined its epoch, and before they have its state.
+/// winner dies after others have joined its epoch, and before they have its state. In seed 158, it has only written to
+/// the object store.
 #[test]
 fn the_cluster_comes_back_if_its_leader_dies_before_the_others_have_its_state() {
-    for seed in [55, 73] {
+    for seed in [55, 73, 158] {
         play_passing_seed("spot_storm", seed);
     }
 }

@@ -293,12 +293,13 @@ impl EpochClaim {
         claimant_gave_up || (is_claimant_dead && all_seeds_answered && !has_archived_data)
     }
 
-    /// Like [`Self::epoch_never_began`], but a process that has joined the epoch and got nothing from it does not count.
-    /// So a recovery, which declares its losses, can skip an epoch whose founder died at once. The claim is not void.
+    /// Like [`Self::epoch_never_began`], but a node list does not count, nor a process that has joined the epoch and got
+    /// nothing from it. So a recovery, which declares its losses, can skip an epoch whose founder died at once.
+    /// The claim is not void.
     pub(crate) fn has_left_no_state(
         &self,
         mut reports: BTreeMap<String, RecoveryReport>,
-        has_archived_data: bool,
+        has_snapshot: bool,
     ) -> bool {
         for report in reports.values_mut() {
             report.summary.take_if(|it| {
@@ -306,7 +307,7 @@ impl EpochClaim {
                 it.cluster.epoch >= self.epoch && !has_its_state && !it.hears_leader
             });
         }
-        self.epoch_never_began(&reports, has_archived_data)
+        self.epoch_never_began(&reports, has_snapshot)
     }
 
     /// The error for a cluster that wants to save to the archive or to recover, but finds this claim of a later epoch.

@@ -221,8 +221,11 @@ impl ArchiveOwner {
             if claim.is_aborted_recovery(&survivors) {
                 continue;
             }
-            let (reports, has_data) = self.traces(&claim).await.map_err(unavailable_error)?;
-            if !claim.has_left_no_state(reports, has_data) {
+            let reports = self.collect_reports(&claim).await;
+            let names = self.archive.snapshot_names().await;
+            let names = names.map_err(unavailable_error)?;
+            let has_snapshot = names.iter().any(|name| name.epoch >= epoch);
+            if !claim.has_left_no_state(reports, has_snapshot) {
                 return Err(Status::new(
                     409,
                     "Conflict",
@@ -255,19 +258,11 @@ impl ArchiveOwner {
     /// Whether the epoch of a claim certainly never began and never will. Asks the claim's seeds and the node that made
     /// the claim.
     pub async fn epoch_never_began(&self, claim: &EpochClaim) -> Result<bool, ArchiveError> {
-        let (reports, has_archived_data) = self.traces(claim).await?;
-        Ok(claim.epoch_never_began(&reports, has_archived_data))
-    }
-
-    /// What the nodes of a claim report, and whether the archive has data of its epoch.
-    async fn traces(
-        &self,
-        claim: &EpochClaim,
-    ) -> Result<(BTreeMap<String, RecoveryReport>, bool), ArchiveError> {
         // Ask the nodes first, and then the archive. In the opposite order, an epoch that begins between the two
         // queries would be missed.
         let reports = self.collect_reports(claim).await;
-        Ok((reports, self.archive.has_data_since(claim.epoch).await?))
+        let has_archived_data = self.archive.has_data_since(claim.epoch).await?;
+        Ok(claim.epoch_never_began(&reports, has_archived_data))
     }
 
     async fn collect_reports(&self, claim: &EpochClaim) -> BTreeMap<String, RecoveryReport> {

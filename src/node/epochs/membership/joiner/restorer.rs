@@ -245,10 +245,10 @@ impl Restorer {
             return Ok(());
         };
         // A former member keeps its old log. Once the voters are proven dead, such a log matters only if it is newer.
-        let saved = snapshot
-            .filter(|_| loaded.remembered.is_some())
-            .map(|found| position_of(&found.header));
-        match find_survivor(&self.rpc_client, self.config.id, (cluster.id, saved), nodes).await {
+        let end = snapshot.map(|found| position_of(&found.header));
+        let saved = (cluster.id, end.filter(|_| loaded.remembered.is_some()));
+        let epoch = end.map(|it| it.epoch);
+        match find_survivor(&self.rpc_client, self.config.id, saved, epoch, nodes).await {
             Some(node) => Err(RestoreError::SurvivorFound { node }),
             None => Ok(()),
         }

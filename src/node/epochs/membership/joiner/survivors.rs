@@ -23,11 +23,12 @@ const REQUEST_TIMEOUT_MS: u64 = 2_000;
 const CONCURRENT_REQUESTS_MAX: usize = 250;
 
 /// Returns the name of a node that still has the cluster's log or is in contact with its leader, if there is one. A log
-/// that ends at or before `saved` does not count.
+/// that ends at or before `saved` does not count, nor one that its node has given up for the epoch of the snapshot.
 pub(super) async fn find_survivor(
     rpc_client: &Addr<RpcClient>,
     own_id: PeerId,
     (cluster_id, saved): (u64, Option<Position>),
+    snapshot_epoch: Option<u64>,
     nodes: BTreeMap<String, ListedNode>,
 ) -> Option<String> {
     let own_id = own_id.to_string();
@@ -42,8 +43,13 @@ pub(super) async fn find_survivor(
             return None;
         };
         let summary = report.summary?;
+        let (end, newest_epoch) = (
+            summary.position,
+            summary.promised.max(summary.cluster.epoch),
+        );
+        let is_given_up = snapshot_epoch.is_some_and(|it| end.epoch < it && it == newest_epoch);
         let has_state =
-            summary.hears_leader || (summary.position.index > 0 && Some(summary.position) > saved);
+            summary.hears_leader || (end.has_state() && Some(end) > saved && !is_given_up);
         (summary.cluster.id == cluster_id && has_state).then_some(node.name)
     });
     let mut survivors = requests
