@@ -3,10 +3,12 @@
 //!
 //! The clients never retry a write, because a write that got an error or no answer may still have happened.
 
+use kagero_store::Revision;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
 use super::{CONFIG_MAPS, Environment, random_client};
+use crate::history::epochs::epoch_of;
 
 /// Number of writers. There are several, so that writes continue while one writer waits for a dead node.
 const WRITERS: usize = 3;
@@ -45,7 +47,7 @@ async fn run_writer(world: impl Environment, writer: usize) {
             if let Err(error) = verdict {
                 world.report_violation(error.to_string());
             }
-            read_back(&world, &name).await;
+            read_back(&world, &name, revision.unwrap_or_default()).await;
         }
         world
             .sleep_random(WRITE_INTERVAL_MS.0..=WRITE_INTERVAL_MS.1)
@@ -54,11 +56,19 @@ async fn run_writer(world: impl Environment, writer: usize) {
 }
 
 /// Reads an acknowledged write from a random node. Reports a violation if the node says that the object is missing.
-async fn read_back(world: &impl Environment, name: &str) {
+async fn read_back(world: &impl Environment, name: &str, written: Revision) {
     let (client, _) = random_client(world);
     if let Err(error) = client.get(&format!("{CONFIG_MAPS}/{name}")).await
         && error.code() == Some(404)
     {
+        // The read may have waited for a recovery. The check at the end judges whether that was allowed to lose the write.
+        let path = format!("{CONFIG_MAPS}?fieldSelector=metadata.name%3D{name}");
+        let list = client.get(&path).await.unwrap_or_default();
+        let revision = list["metadata"]["resourceVersion"].as_str();
+        let epoch = revision.and_then(|it| it.parse().ok()).map(epoch_of);
+        if list["items"] == json!([]) && epoch > Some(epoch_of(written)) {
+            return;
+        }
         let address = client.address();
         world.report_violation(format!(
             "stale read: {name} was acknowledged, and {address} says it does not exist"
