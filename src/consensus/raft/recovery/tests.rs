@@ -316,6 +316,7 @@ fn a_peer_that_has_joined_a_later_epoch_without_its_state_neither_votes_nor_wins
             case.summary(number).cluster.epoch = 1;
         }
         if !has_earlier_state {
+            case.summary(2).configuration = Configuration::default();
             case.summary(2).position = Position {
                 epoch: 1,
                 ..Position::default()
