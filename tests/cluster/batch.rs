@@ -358,7 +358,7 @@ fn local_runs_are_scored_as_in_a_contest() {
         "\"stopped\":null",
     );
     seeds(
-        "--json --out g -- false",
+        "--json --slots 1 --out g -- false",
         1,
         "\"stopped\":\"the first 10 cases",
     );
