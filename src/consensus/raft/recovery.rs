@@ -98,6 +98,23 @@ pub struct RaftSummary {
     pub configuration: Configuration,
 }
 
+impl RaftSummary {
+    /// The claim of the peer `id`, whose summary this is, to win a recovery. The greatest claim wins.
+    ///
+    /// The most complete log has every committed entry that any other log has, because elections compare logs in the same
+    /// way. So its configuration is the newest committed one, or a later one. Among equal logs a voter wins, then a
+    /// learner, and then the highest id.
+    pub fn rank(&self, id: PeerId) -> impl Ord + use<> {
+        (
+            self.position.has_state(),
+            self.position,
+            self.configuration.is_voter(id),
+            self.configuration.is_member(id),
+            id,
+        )
+    }
+}
+
 /// Whether these peers will elect a leader by themselves. `newest` is the configuration of the most complete log.
 ///
 /// A majority of that configuration is not enough. If only a learner has it, the voters still go by an earlier one.
@@ -361,39 +378,26 @@ impl Planner<'_> {
     }
 
     fn plan(&self) -> Result<RecoveryPlan, RecoveryRefused> {
-        // Find the most complete log. It has every committed entry that any reported log has, because elections compare
-        // logs in the same way. So this log's configuration is the newest committed configuration, or a later one.
         let logs = self.summaries.iter().filter(|it| it.1.position.has_state());
-        let most_complete = logs.max_by_key(|(_, summary)| summary.position);
-        let (report, best_summary) = most_complete.ok_or(RecoveryRefused::NoState)?;
+        let most_complete = logs.max_by_key(|(report, summary)| summary.rank(report.id));
+        let (winner, best_summary) = most_complete.ok_or(RecoveryRefused::NoState)?;
         let configuration = &best_summary.configuration;
         self.ensure_majority_is_lost(configuration)?;
         self.check_declared_dead(configuration)?;
         let mut members = self.members(configuration)?;
-        let member_positions = members.values().filter_map(|member| match &member.state {
-            MemberState::Survives(summary) => Some(summary.position),
-            MemberState::Dead(_) => None,
-        });
-        // If the most complete log belongs to a removed peer, add that peer, but only if some member survives. The
-        // member promises the epoch to one winner only, which keeps two removed peers from both starting it.
-        let best_member_position = member_positions.max_by_key(|it| (it.has_state(), *it));
-        if best_member_position.is_some_and(|position| position != best_summary.position) {
+        // If the winner is a removed peer, add that peer, but only if some member survives. The member promises the epoch
+        // to one winner only, which keeps two removed peers from both starting it.
+        let survives = |member: &MemberReport| matches!(member.state, MemberState::Survives(_));
+        if members.values().any(survives) {
             let is_voter = false;
-            members.insert(report.id, surviving_member(report, best_summary, is_voter));
+            members
+                .entry(winner.id)
+                .or_insert_with(|| surviving_member(winner, best_summary, is_voter));
         }
         if !members.contains_key(&self.own_id) {
             let name = self.name(self.own_id);
             return Err(RecoveryRefused::NotMember { name });
         }
-        // The most complete log wins. Among equal logs a voter wins, and then the highest id.
-        let survivors = members
-            .iter()
-            .filter_map(|(id, member)| match &member.state {
-                MemberState::Survives(summary) => Some((summary.position, member.is_voter, *id)),
-                MemberState::Dead(_) => None,
-            });
-        let best = survivors.filter(|it| it.0.has_state()).max();
-        let (position, _, winner) = best.ok_or(RecoveryRefused::NoState)?;
         let summaries = || self.summaries.iter().map(|(_, summary)| *summary);
         let used_epochs = summaries().map(|summary| summary.promised.max(summary.cluster.epoch));
         Ok(RecoveryPlan {
@@ -402,8 +406,8 @@ impl Planner<'_> {
                 epoch: best_summary.position.epoch,
             },
             epoch: used_epochs.max().unwrap_or_default().saturating_add(1),
-            winner,
-            position,
+            winner: winner.id,
+            position: best_summary.position,
             term: summaries()
                 .map(|summary| summary.term)
                 .max()

@@ -111,16 +111,7 @@ pub fn decide(answers: &[Testimony]) -> Result<Verdict, Obstacle> {
             .iter()
             .filter_map(|answer| Some((answer, answer.summary.as_ref()?)))
     };
-    // As `plan_recovery` chooses the winner.
-    let rank = |(answer, summary): &(&Testimony, &RaftSummary)| {
-        (
-            summary.position.has_state(),
-            summary.position,
-            summary.configuration.is_voter(answer.id),
-            answer.replica().is_some(),
-            answer.id,
-        )
-    };
+    let rank = |(answer, summary): &(&Testimony, &RaftSummary)| summary.rank(answer.id);
     let (winner, best) = summaries().max_by_key(rank).ok_or(Obstacle::Settling)?;
     let peers = Vec::from_iter(summaries().map(|(answer, summary)| (answer.id, summary)));
     if can_elect(&best.configuration, &peers)
