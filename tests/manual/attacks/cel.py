@@ -19,6 +19,7 @@ EXPRESSIONS = [(expression, "0") for expression in [
     "isURL('http://a/')",
     f"size('{LONGEST_DURATION}') > 0",
     f"dyn('{LONGEST_DURATION}') > duration('1s')",
+    f"cel.bind(d, duration('24h'), dyn({[LONGEST_DURATION] * 8}) == [d, d, d, d, d, d, d, d])",
     "string(timestamp('2026-01-01T00:00:00.123456789+01:00')) != ''",
     "isQuantity('1.23456789012345678e-9')",
     "request == request",

@@ -307,3 +307,19 @@ fn scanning_strings_comparing_lists_and_parsing_times_cost_extra_steps() {
     }
     assert!(steps_of("self.s.startsWith('a')", &object) < 1_000);
 }
+
+/// A comparison pays for its lighter operand, so both must weigh as much as the parsing takes.
+#[test]
+fn comparing_a_long_duration_costs_more_than_comparing_a_text_of_its_length() {
+    let steps_of = |expression, text: String| {
+        let program = Program::parse(expression, &mut Patterns::default()).unwrap();
+        let (object, mut steps) = (json!(text), 1_000);
+        let variables = BTreeMap::from([("self", from_json(&object))]);
+        program.run(variables, &mut steps).unwrap();
+        1_000 - steps
+    };
+    for expression in ["self == duration('24h')", "[self] == [duration('24h')]"] {
+        let [parsed, skipped] = ["1h", "ah"].map(|it| steps_of(expression, it.repeat(24)));
+        assert!(parsed >= skipped + 12, "{expression}: {parsed}, {skipped}");
+    }
+}

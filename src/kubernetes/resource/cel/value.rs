@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Number, Value};
 
 use super::authz_value::AuthzValue;
-use super::duration::parse_duration;
+use super::duration::{may_be_duration, parse_duration};
 use super::steps::{COMPARISONS_PER_STEP, Steps};
 use super::text::Text;
 use super::typed::Typed;
@@ -24,7 +24,9 @@ const MAP_WEIGHT: usize = 4;
 /// The weight of a double with more digits than any integer. It may have over 300 of them.
 const LONG_DOUBLE_WEIGHT: usize = 20;
 /// The weight of a time or a duration. It pays for parsing a string that is compared with the value.
-const TIME_WEIGHT: usize = 4;
+const TIME_WEIGHT: usize = 12;
+/// As [`BYTES_PER_WEIGHT`], for a string that may be parsed as a duration. A comparison pays for the lighter value only.
+const DURATION_BYTES_PER_WEIGHT: usize = 4;
 /// The longest string that is compared as a time or a duration.
 const TIME_BYTES_MAX: usize = 128;
 
@@ -224,6 +226,7 @@ impl<'a> Val<'a> {
     fn subtract_weight(&self, remaining: &mut usize) {
         let own_weight = match self {
             Self::Typed(typed) => return typed.plain().subtract_weight(remaining),
+            Self::Text(text) if may_be_duration(text) => text.len() / DURATION_BYTES_PER_WEIGHT + 1,
             Self::Text(text) | Self::Uri(text) => text.len() / BYTES_PER_WEIGHT + 1,
             Self::Bytes(bytes) => bytes.len() / BYTES_PER_WEIGHT + 1,
             Self::Url(url) => url.as_str().len() / BYTES_PER_WEIGHT + 1,

@@ -13,10 +13,10 @@ const TIME_ZONE_STEPS: usize = 1_000;
 const DOUBLE_STEPS: usize = 1_000;
 /// The cost of parsing a URL, for each byte.
 const URL_STEPS_PER_BYTE: usize = 4;
-/// The cost of parsing a time or a duration.
-const TIME_STEPS: usize = 20;
+/// The cost of parsing or writing a time, a duration, a quantity or a double.
+const CONVERSION_STEPS: usize = 20;
 /// The functions that go through a string one character after the other. That takes as long as building the string.
-const SCANNING_FUNCTIONS: [&str; 11] = [
+const SCANNING_FUNCTIONS: [&str; 12] = [
     "bytes",
     "charAt",
     "contains",
@@ -28,6 +28,7 @@ const SCANNING_FUNCTIONS: [&str; 11] = [
     "split",
     "strings.quote",
     "substring",
+    "trim",
 ];
 
 /// Spends the extra steps of a call, if it has any. Call it before the function runs.
@@ -39,8 +40,10 @@ pub(super) fn spend_in_advance(
     if let [Val::Text(text), ..] = arguments {
         if SCANNING_FUNCTIONS.contains(&name) {
             steps.spend_on_text(text.len())?;
-        } else if matches!(name, "duration" | "timestamp") || dates::getter(name).is_some() {
-            steps.spend(TIME_STEPS)?;
+        } else if matches!(name, "duration" | "timestamp" | "quantity" | "isQuantity")
+            || dates::getter(name).is_some()
+        {
+            steps.spend(CONVERSION_STEPS)?;
         }
     }
     match (name, arguments) {
@@ -66,13 +69,18 @@ pub(super) fn spend_in_advance(
             "getEscapedPath" | "getHost" | "getHostname" | "getPort" | "getQuery" | "getScheme",
             [url],
         ) => steps.spend(url.as_url().map_or(0, str::len) * URL_STEPS_PER_BYTE),
-        ("validate", [_, Val::Text(text)]) => steps.spend(TIME_STEPS + text.len()),
+        ("validate", [_, Val::Text(text)]) => steps.spend(CONVERSION_STEPS + text.len()),
+        ("string", [Val::Double(_) | Val::Time(_) | Val::Duration(_)]) => {
+            steps.spend(CONVERSION_STEPS)
+        }
         ("optional.unwrap" | "unwrapOpt", [list]) => {
             steps.spend_on_items(list.size().unwrap_or_default())
         }
-        ("jsonpatch.escapeKey" | "strings.quote", [Val::Text(text), ..]) => {
+        ("jsonpatch.escapeKey", [Val::Text(text)]) => {
+            steps.spend(text.matches(['~', '/']).count())?;
             steps.spend_on_text(2 * text.len())
         }
+        ("strings.quote", [Val::Text(text), ..]) => steps.spend_on_text(2 * text.len()),
         ("sets.contains" | "sets.intersects" | "sets.equivalent", [a, b]) => {
             let item_count = b.size().unwrap_or_default();
             steps.spend(item_count.saturating_mul(steps.weight(a)))
