@@ -486,7 +486,7 @@ fn a_command_that_fails_before_a_pipe_fails_its_case() {
         "#!/bin/sh\necho answer; [ $1 != 2 ] || kill -SEGV $$\n",
     );
     project.write("judge", "#!/bin/sh\nread answer; echo Score = 3\n");
-    let crashed = "a command before a | ended with exit code 139 (SIGSEGV)";
+    let crashed = "a command before a | or in $(…) ended with exit code 139 (SIGSEGV)";
     for (out, rest) in [
         ("line", "-- './solve {} | ./judge'"),
         ("scorer", "--scorer './solve {} | ./judge' -- true"),

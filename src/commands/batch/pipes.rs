@@ -1,7 +1,9 @@
 //! Notices a command that fails before a `|`, as the solver does in `./solve | ./judge`.
 //!
 //! The shell reports only a pipeline's last exit code. Not every `sh` has `pipefail`, and that option also fails a writer
-//! whose reader has had enough. So each such command gets a trap, which notes its exit code in a file.
+//! whose reader has had enough. So each such command gets a trap, which notes its exit code in a file. A group such as
+//! `{ ./solve; echo; }` also reports only its last exit code, so each command in it notes its own. So does each
+//! command in `$(…)` and `<(…)`, whose output goes through a pipe too.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,12 +12,16 @@ use std::{fs, io};
 use anyhow::ensure;
 
 use crate::bundle::Words;
-use crate::shell::{self, Script, Writer};
+use crate::shell::{self, Place, Script, Span};
 
 /// Names the file for the exit codes.
 pub const VARIABLE: &str = "KAGERO_PIPE_CODES";
 /// The exit code after SIGPIPE.
 const READER_LEFT: i32 = 141;
+/// Inside `$(…)`, bash 5.2 loses the first `;` after a here-document. These two commands mean the same without it.
+const SAVE_CODE: &str = "kagero_code=$?; kagero_code=$kagero_code";
+/// Sets `$?` without ending a shell that has `set -e`.
+const RESTORE_CODE: &str = "[ $kagero_code = 0 ] || (exit $kagero_code) && :";
 /// Exit codes that are no failure: nothing has matched, files differ, or the time is up.
 const ANSWERS: [(&str, i32); 6] = [
     ("grep", 1),
@@ -26,15 +32,21 @@ const ANSWERS: [(&str, i32); 6] = [
     ("timeout", 124),
 ];
 
+/// These commands fail in order to answer a question.
+const QUESTIONS: [&str; 10] = [
+    "[", "test", "read", "let", "expr", "getopts", "kill", "wait", "type", "which",
+];
+
 /// Refuses a line with a pipe that [`trapped`] cannot watch. `variables` are those that the run sets.
 pub fn check(line: &str, variables: &BTreeMap<String, String>) -> anyhow::Result<()> {
     let script = Script::read(line);
-    let edits = edits(line, &script.writers);
-    for mark in &script.placeholders {
-        ensure!(
-            !edits.iter().any(|(_, text)| text.contains(mark)),
-            "with `xargs -I {mark}`, a crash before a `|` would go unnoticed: choose a placeholder such as % or @"
-        );
+    for (place, text) in edits(line, &script) {
+        for mark in &place.placeholders {
+            ensure!(
+                !text.contains(mark),
+                "with `xargs -I {mark}`, a crash before a `|` would go unnoticed: choose a placeholder such as % or @"
+            );
+        }
     }
     let is_in_variable = variables.values().any(|it| shell::may_be_pipeline(it));
     ensure!(
@@ -47,18 +59,19 @@ pub fn check(line: &str, variables: &BTreeMap<String, String>) -> anyhow::Result
 
 /// The line with the traps, or `None` if it has no pipeline.
 pub fn trapped(line: &str) -> Option<String> {
-    let edits = edits(line, &Script::read(line).writers);
+    let script = Script::read(line);
+    let edits = edits(line, &script);
     let mut text = (!edits.is_empty()).then(|| line.to_owned())?;
-    for (at, insertion) in edits.into_iter().rev() {
-        text.insert_str(at, &insertion);
+    for (place, insertion) in edits.into_iter().rev() {
+        text.insert_str(place.at, &insertion);
     }
     Some(text)
 }
 
 /// What to insert where, in the line's order.
-fn edits(line: &str, writers: &[Writer]) -> Vec<(usize, String)> {
+fn edits<'a>(line: &str, script: &'a Script) -> Vec<(&'a Place, String)> {
     let mut edits = Vec::new();
-    for Writer { start, end, words } in writers {
+    for Span { start, end, words } in &script.writers {
         let traps = traps(words);
         let (open, close) = if line.contains("PIPESTATUS") {
             // Setting the traps overwrites that variable, so the command starts first. `&` alone would take its input away.
@@ -72,15 +85,44 @@ fn edits(line: &str, writers: &[Writer]) -> Vec<(usize, String)> {
         } else {
             (format!("{traps}; "), String::new())
         };
-        edits.push((start.at, start.spell(format!("{{ {open}"))));
-        edits.push((end.at, end.spell(format!("{close}; }} "))));
+        edits.push((start, start.spell(format!("{{ {open}"))));
+        edits.push((end, end.spell(format!("{close}; }} "))));
     }
-    edits.sort_by_key(|(at, _)| *at);
+    for Span { start, end, words } in script.piped_steps() {
+        if may_crash(words) {
+            let close = format!("; {SAVE_CODE}; {}; {RESTORE_CODE}; }} ", note(words));
+            edits.push((start, start.spell("{ ".to_owned())));
+            edits.push((end, end.spell(close)));
+        }
+    }
+    edits.sort_by_key(|(place, _)| place.at);
     edits
+}
+
+/// Whether this command's own exit code says that it has failed. Those of compound commands and assignments come from
+/// the commands in them.
+fn may_crash(command: &[String]) -> bool {
+    let mut words = command.iter().skip_while(|word| word.contains('='));
+    match words.next().map(String::as_str) {
+        Some("command") => !words.any(|word| word == "-v"),
+        program => program.is_some_and(|it| !QUESTIONS.contains(&it)),
+    }
 }
 
 /// Sets the traps for a command. It leaves `$?` as it was.
 fn traps(command: &[String]) -> String {
+    [
+        SAVE_CODE.to_owned(),
+        // SIGPIPE may hit the shell while it reports a crash, as in `./solve 2>&1 | ./judge`.
+        format!("trap 'exit $(($? > 128 ? $? : {READER_LEFT}))' PIPE"),
+        format!("trap 'kagero_code=$?; {}' EXIT", note(command)),
+        RESTORE_CODE.to_owned(),
+    ]
+    .join("; ")
+}
+
+/// Notes the saved exit code, if it is a failure of this command.
+fn note(command: &[String]) -> String {
     // The exit code of a line with several commands may be that of any of them.
     let has_several = |at: &usize| {
         shell::line_follows(&command[..*at]) && Script::read(&command[*at]).commands.len() > 1
@@ -96,20 +138,12 @@ fn traps(command: &[String]) -> String {
     };
     let answers = ANSWERS.into_iter().filter(|(name, _)| runs(name));
     let harmless = answers.map(|(_, code)| code).chain([0, READER_LEFT]);
-    let harmless = Vec::from_iter(harmless.map(|code| code.to_string())).join("|");
+    let harmless = String::from_iter(harmless.map(|code| format!("[ $kagero_code = {code} ] || ")));
     // Without the file, as after `env -i`, the shell itself must fail.
-    let note = format!(
+    let write = format!(
         r#"{{ echo $kagero_code >>"${VARIABLE}"; }} 2>&- || {{ echo "exit code $kagero_code before a pipe" >&2; kill -USR1 $$; }}"#
     );
-    [
-        // Inside `$(…)`, bash 5.2 loses the first `;` after a here-document. These two mean the same without it.
-        "kagero_code=$?; kagero_code=$kagero_code".to_owned(),
-        // SIGPIPE may hit the shell while it reports a crash, as in `./solve 2>&1 | ./judge`.
-        format!("trap 'exit $(($? > 128 ? $? : {READER_LEFT}))' PIPE"),
-        format!("trap 'kagero_code=$?; case $kagero_code in {harmless}) ;; *) {note};; esac' EXIT"),
-        "[ $kagero_code = 0 ] || (exit $kagero_code) && :".to_owned(),
-    ]
-    .join("; ")
+    harmless + &write
 }
 
 /// The first exit code that the traps have noted. Removes the file.
@@ -206,6 +240,60 @@ mod tests {
     }
 
     #[test]
+    fn a_failure_is_noticed_inside_a_writer_that_ends_well() {
+        let failing = [
+            "{ CRASH; echo $?; } | cat",
+            "(CRASH # a comment\necho done) | cat",
+            "for i in 1 2; do CRASH; echo $i; done | cat",
+            "if true; then CRASH; echo; else :; fi | cat",
+            "if false; then :; elif true; then CRASH; echo; fi | cat",
+            "case a in a) CRASH;; esac | cat",
+            "{ CRASH && echo a; echo b; } | cat",
+            "{ false || CRASH; echo b; } | cat",
+            "{ CRASH; false || true; } | cat",
+            "{ [ -d / ] &&\nCRASH; echo b; } | cat",
+            "{ echo a | CRASH; echo b; } | cat",
+            "{ CRASH & wait; } | cat",
+            "{ a=$(CRASH); echo $a; } | cat",
+            "echo $(CRASH) | cat",
+            "echo Score = $(CRASH)",
+            "cat <<E\n`CRASH`\nE",
+            "echo \"`CRASH`\" | cat",
+            "cat <<E | cat\n$(CRASH)\nE",
+            "f() { CRASH; echo; }; f | cat",
+            "f()\n{ CRASH; echo; }; g() { f; echo; }; { g; echo; } | cat",
+            "sh -c \"CRASH; echo done\" | cat",
+            "{ CRASH <<E\na\nE\necho; } | cat",
+            "a=$({ CRASH <<E\na\nE\necho $?; } | cat); echo $a",
+            "set -e; { CRASH; echo no; } | cat",
+            "trap \"CRASH | cat\" EXIT",
+            "trap -- \"{ CRASH; echo; } | cat\" EXIT; exit 4",
+        ];
+        let failing = failing.map(|line| line.replace("CRASH", "sh -c 'exit 3'"));
+        expect(
+            &["sh", "bash"],
+            &failing.each_ref().map(|line| (&**line, Some(3))),
+        );
+        let healthy = [
+            "{ cd /; a=1; echo $a $PWD; } | cat",
+            "{ false && true || true; echo; } | cat",
+            "{ { false; true; } || true; ! false; echo; } | cat",
+            "if false; then :; elif false; true; then :; fi | cat",
+            "until false; do break; done | cat",
+            "echo a | while read a; do [ $a = b ] && continue; echo $a; done | cat",
+            "{ n=$(grep -c a /dev/null); command -v no-such-program; echo $n; } | cat",
+            "{ yes; yes; } | head -1",
+            "{ sleep 9 & kill $!; wait $!; echo; } 2>/dev/null | cat",
+            "f() { false; echo; }; f; echo | cat",
+            "a=$(false) || a=$(echo b); echo $a",
+            "false; echo a | { false; cat; }",
+            "{ cat <<E; echo b; } | cat\na\nE",
+            "echo $(cat <<E\na\nE\n) | cat",
+        ];
+        expect(&["sh", "bash"], &healthy.map(|line| (line, None)));
+    }
+
+    #[test]
     fn a_failed_writer_is_noticed_after_syntax_that_only_bash_has() {
         let lines = [
             "[[ a =~ ^(a|b)$ && ( a < b || b ) ]] && exit 3 | cat",
@@ -218,6 +306,7 @@ mod tests {
             "shopt -s extglob\necho @(a|b); case a in +(a|b)) exit 3 | cat;; esac",
             "a=(1 '|' 2); echo ${a[1]}; exit 3 | cat",
             "cat <(exit 3 | cat) < <(echo a)",
+            "cat <(sh -c 'exit 3') <<<$(</dev/null)",
             "time { exit 3; } |& cat >/dev/null",
             "exit 3 &>/dev/null <<<a | cat",
         ];
@@ -305,6 +394,10 @@ mod tests {
             "flock lock -c 'exit 3 | cat'",
             r#"set -o pipefail; A='exit 3 | cat'; $SHELL -c "$A""#,
             "sh <<END\nexit 3 | cat\nEND",
+            r#"env -S "sh -c 'exit 3 | cat'""#,
+            r#"env -S"sh -c 'exit 3 | cat'""#,
+            r#"env --split-string="sh -c 'exit 3 | cat'""#,
+            "hyperfine './solve | ./judge'",
             "bash -s a <<<'exit 3 | cat'",
             "echo 'exit 3 | cat' | sh -e",
             "echo 'exit 3 | cat' | xargs -0 sh -c",

@@ -2,21 +2,21 @@
 //!
 //! Nothing is expanded, and no syntax is refused: that is left to the shell.
 
+mod lines;
+
 use std::mem::take;
+
+use lines::{
+    foreign_line_follows, has_pipefail, hides_lines, is_surely_pipeline, pattern_follows,
+    placeholder,
+};
+pub use lines::{is_shell, line_follows, may_be_pipeline};
 
 /// Each stands before those with which it begins.
 const OPERATORS: [&str; 24] = [
     "<<<", "<<-", "<<", "<&", "<>", "<", "&>>", "&>", ">>", ">&", ">|", ">", "|&", "||", "|", "&&",
     "&", ";;&", ";;", ";&", ";", "(", ")", "\n",
 ];
-/// The command after these words runs in the same shell.
-const KEEP_SHELL: [&str; 4] = ["command", "builtin", "time", "-p"];
-/// These run the line after `-c`, by rules of their own or with the user's shell.
-const FOREIGN_SHELLS: [&str; 7] = ["zsh", "ksh", "ash", "fish", "flock", "script", "su"];
-/// A `|` in their arguments belongs to a pattern.
-const FILTERS: [&str; 6] = ["grep", "egrep", "rg", "sed", "awk", "jq"];
-/// The option with which a shell itself reports a crash before a `|`.
-const PIPEFAIL: &str = "pipefail";
 /// What ends an arm of `case`.
 const ARM_ENDS: [&str; 4] = [";;", ";&", ";;&", "esac"];
 
@@ -36,24 +36,33 @@ pub struct Script {
     pub commands: Vec<Command>,
     /// The texts of the here-documents.
     pub documents: Vec<String>,
-    /// Also those in the lines that it hands to another shell.
-    pub writers: Vec<Writer>,
+    /// The commands whose output a `|` takes, also those in the lines that it hands to another shell.
+    pub writers: Vec<Span>,
+    /// Also those in such lines. [`Script::piped_steps`] has the ones that count.
+    steps: Vec<Step>,
     /// Whether it gives a shell commands that only the run will show, as `sh -c "$LINE"` and `cat lines | sh` do.
     pub has_unread: bool,
     /// Whether it has a text that [`may_be_pipeline`].
     pub has_quoted_pipeline: bool,
-    /// What `xargs -I` replaces in the lines that have writers.
-    pub placeholders: Vec<String>,
 }
 
-/// A command whose output a `|` takes.
+/// A command and where it is written.
 #[derive(Debug)]
-pub struct Writer {
+pub struct Span {
     pub start: Place,
-    /// At the `|`.
     pub end: Place,
     /// A compound command has none.
     pub words: Vec<String>,
+}
+
+/// A simple command whose failure the line does not ask about, as `if`, `!` and `||` do.
+#[derive(Debug)]
+struct Step {
+    span: Span,
+    /// Whether it is part of a writer or of a substitution.
+    is_piped: bool,
+    /// The function in whose body it is.
+    function: Option<String>,
 }
 
 /// A position in a line.
@@ -62,6 +71,8 @@ pub struct Place {
     pub at: usize,
     /// For each word around it that is a line for another shell, how that word is quoted here. The innermost comes first.
     quotes: Vec<Quote>,
+    /// What `xargs -I` replaces in those words.
+    pub placeholders: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +89,7 @@ impl Place {
         Self {
             at,
             quotes: Vec::new(),
+            placeholders: Vec::new(),
         }
     }
 
@@ -106,81 +118,27 @@ impl Script {
         reader.list(&[]);
         reader.script
     }
-}
 
-pub fn is_shell(program: &str) -> bool {
-    is_among(program, &["sh", "bash", "dash"])
-}
-
-fn is_among(program: &str, names: &[&str]) -> bool {
-    let name = program.rsplit('/').next();
-    name.is_some_and(|it| names.contains(&it))
-}
-
-/// The words after `eval`, if that is the command.
-fn evaluated(words: &[String]) -> Option<&[String]> {
-    let is_prefix = |word: &str| word.contains('=') || KEEP_SHELL.contains(&word);
-    let program = words.iter().position(|word| !is_prefix(word))?;
-    (words[program] == "eval").then(|| &words[program + 1..])
-}
-
-/// Whether this command runs lines that are not written in it, as a shell does that reads its input.
-fn hides_lines(words: &[String]) -> bool {
-    let reads_input = |shell: usize| {
-        let is_option = |word: &&String| word.starts_with(['-', '+']) || word.starts_with("/dev/");
-        let rest = &words[shell + 1..];
-        let options = Vec::from_iter(rest.iter().take_while(is_option));
-        options.len() == rest.len() || options.iter().any(|it| *it == "-s")
-    };
-    let shell = words.iter().rposition(|word| is_shell(word));
-    evaluated(words).is_some_and(|it| it.len() > 1) || shell.is_some_and(reads_input)
-}
-
-/// Whether the word after these is a line for a program whose syntax is not that of `sh`, or not known.
-fn foreign_line_follows(words: &[String]) -> bool {
-    let is_foreign = |word: &String| word.starts_with('$') || is_among(word, &FOREIGN_SHELLS);
-    let is_option =
-        |word: &String| word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
-    words.last().is_some_and(is_option) && words.iter().any(is_foreign)
-}
-
-/// Whether a shell that is given this text could hide a crash before a `|`.
-pub fn may_be_pipeline(text: &str) -> bool {
-    text.contains('|') && !text.contains(PIPEFAIL) && !Script::read(text).writers.is_empty()
-}
-
-fn has_pipefail(words: &[String]) -> bool {
-    words.iter().any(|word| word == PIPEFAIL)
-}
-
-/// Whether the word after these is a line for the shell, as after `eval`, `sh -c` or `timeout 5 bash -o pipefail -ec`.
-pub fn line_follows(words: &[String]) -> bool {
-    let Some(shell) = words.iter().rposition(|word| is_shell(word)) else {
-        return evaluated(words).is_some_and(<[_]>::is_empty);
-    };
-    let (mut options, mut takes_line) = (words[shell + 1..].iter(), false);
-    while let Some(option) = options.next() {
-        let is_short = !option.starts_with("--");
-        let lacks_value = is_short && option.ends_with(['o', 'O']) && options.next().is_none();
-        if !option.starts_with(['-', '+']) || lacks_value {
-            return false;
+    /// The simple commands inside the writers and substitutions, and inside the functions that those call. The shell drops
+    /// their exit codes, as in `{ ./solve; echo; } | ./judge` and `./judge <(./solve)`.
+    pub fn piped_steps(&self) -> Vec<&Span> {
+        let (piped, mut others): (Vec<_>, Vec<_>) = self.steps.iter().partition(|it| it.is_piped);
+        let mut spans = Vec::from_iter(piped.into_iter().map(|step| &step.span));
+        loop {
+            let is_called = |step: &mut &Step| {
+                let mut words = self
+                    .writers
+                    .iter()
+                    .chain(spans.iter().copied())
+                    .flat_map(|it| &it.words);
+                words.any(|word| step.function.as_ref() == Some(word))
+            };
+            let called = Vec::from_iter(others.extract_if(.., is_called));
+            if called.is_empty() {
+                return spans;
+            }
+            spans.extend(called.into_iter().map(|step| &step.span));
         }
-        takes_line |= is_short && option.contains('c');
-    }
-    takes_line
-}
-
-/// The text that `xargs` replaces in the rest of these words.
-fn placeholder(words: &[String]) -> Option<String> {
-    let mut options = words.iter().skip_while(|word| !word.ends_with("xargs"));
-    let attached = options.find_map(|word| {
-        let short = || Some(word.strip_prefix('-')?.split_once('I')?.1);
-        word.strip_prefix("--replace=").or_else(short)
-    })?;
-    if attached.is_empty() {
-        options.next().cloned()
-    } else {
-        Some(attached.to_owned())
     }
 }
 
@@ -214,6 +172,18 @@ impl Word {
     }
 }
 
+/// A command whose end has not come yet.
+#[derive(Default)]
+struct Open {
+    command: Command,
+    start: Option<usize>,
+    end: usize,
+    /// Where it goes on after `time`.
+    untimed: usize,
+    /// The function whose body it is.
+    function: Option<String>,
+}
+
 struct Reader<'a> {
     text: &'a str,
     at: usize,
@@ -234,50 +204,115 @@ impl<'a> Reader<'a> {
 
     /// Reads commands up to one of `ends`, and returns that one.
     fn list(&mut self, ends: &[&str]) -> Option<&'a str> {
-        let (mut command, mut start, mut untimed) = (Command::default(), None, 0);
-        let end = loop {
+        let mut open = Open::default();
+        // Where the present `a && b || c` begins, and where the present condition does, if it is one.
+        let (mut chain, mut condition) = (self.at, self.at);
+        let mut is_negated = false;
+        loop {
             let Some(token) = self.token() else {
-                break None;
+                self.close(open, is_negated);
+                return None;
             };
             let is_prefix = |word: &String| ["time", "-p", "coproc"].contains(&&**word);
-            let is_first = command.words.iter().all(is_prefix);
+            let is_first = open.command.words.iter().all(is_prefix);
             match token.raw {
                 raw if ends.contains(&raw) && (is_first || token.word.is_none()) => {
-                    break Some(raw);
+                    self.close(open, is_negated);
+                    return Some(raw);
                 }
-                "|" | "|&" => {
-                    // Only bash has `|&`. Its `time` is for the whole pipeline, and does not write into the pipe.
-                    let earliest = if token.raw == "|&" { untimed } else { 0 };
-                    let writer = start.take().map(|start: usize| Writer {
-                        start: Place::plain(start.max(earliest)),
-                        end: Place::plain(token.start),
-                        words: command.words.clone(),
-                    });
-                    self.script.writers.extend(writer);
+                "|" | "|&" => self.close_writer(take(&mut open), &token),
+                // The line goes on after `&&`, after `|` and after a function's name.
+                "\n" if open.start.is_none() => {}
+                ";" | "&" | "&&" | "||" | "\n" => {
+                    // The number of a watched job would be that of its watcher.
+                    let is_signalled = token.raw == "&" && self.text.contains("kill");
+                    self.close(take(&mut open), take(&mut is_negated) || is_signalled);
+                    match token.raw {
+                        "&&" => {}
+                        "||" => self.drop_steps_from(chain),
+                        _ => chain = self.at,
+                    }
                 }
-                ";" | "&" | "&&" | "||" | "\n" => start = None,
-                "then" | "elif" | "else" | "do" | "!" if is_first => start = None,
+                "!" if is_first => is_negated = true,
+                "then" | "elif" | "else" | "do" if is_first => {
+                    self.close(take(&mut open), take(&mut is_negated));
+                    if matches!(token.raw, "then" | "do") {
+                        self.drop_steps_from(condition);
+                    }
+                    (chain, condition) = (self.at, self.at);
+                }
                 // A function's body follows its name as a command of its own.
-                "function" if is_first => drop(self.token()),
+                "function" if is_first => open.function = self.next_word(),
                 "(" if self.rest().trim_start().starts_with(')') => {
                     self.token();
-                    (command, start) = (Command::default(), None);
+                    open = Open {
+                        function: open.command.words.pop().or(open.function),
+                        ..Open::default()
+                    };
                 }
                 _ => {
-                    start.get_or_insert(token.start);
+                    open.start.get_or_insert(token.start);
                     if is_first && matches!(token.raw, "time" | "-p") {
-                        untimed = self.at + usize::from(self.rest().starts_with(' '));
+                        open.untimed = self.at + usize::from(self.rest().starts_with(' '));
                     }
                     if !(is_first && self.compound(token.raw)) {
-                        self.add(token, &mut command);
+                        self.add(token, &mut open.command);
                     }
-                    continue;
+                    open.end = self.at;
                 }
             }
-            self.finish(take(&mut command));
-        };
-        self.finish(command);
-        end
+        }
+    }
+
+    fn steps_from(&mut self, at: usize) -> impl Iterator<Item = &mut Step> {
+        let steps = self.script.steps.iter_mut();
+        steps.filter(move |step| step.span.start.at >= at)
+    }
+
+    fn pipe_steps_from(&mut self, at: usize) {
+        self.steps_from(at).for_each(|step| step.is_piped = true);
+    }
+
+    fn drop_steps_from(&mut self, at: usize) {
+        self.script.steps.retain(|step| step.span.start.at < at);
+    }
+
+    /// Ends the command before `bar`.
+    fn close_writer(&mut self, open: Open, bar: &Token) {
+        if let Some(start) = open.start {
+            self.pipe_steps_from(start);
+            // Only bash has `|&`. Its `time` is for the whole pipeline, and does not write into the pipe.
+            let earliest = if bar.raw == "|&" { open.untimed } else { 0 };
+            self.script.writers.push(Span {
+                start: Place::plain(start.max(earliest)),
+                end: Place::plain(bar.start),
+                words: open.command.words.clone(),
+            });
+        }
+        self.finish(open.command);
+    }
+
+    /// Ends a command that writes into no pipe.
+    fn close(&mut self, open: Open, may_fail: bool) {
+        match (open.start, open.function) {
+            (None, _) => {}
+            (Some(start), _) if may_fail => self.drop_steps_from(start),
+            (Some(start), Some(name)) => {
+                for step in self.steps_from(start) {
+                    step.function.get_or_insert_with(|| name.clone());
+                }
+            }
+            (Some(start), None) => self.script.steps.push(Step {
+                span: Span {
+                    start: Place::plain(start),
+                    end: Place::plain(open.end),
+                    words: open.command.words.clone(),
+                },
+                is_piped: false,
+                function: None,
+            }),
+        }
+        self.finish(open.command);
     }
 
     fn finish(&mut self, command: Command) {
@@ -295,12 +330,14 @@ impl<'a> Reader<'a> {
             (Some(word), _) => {
                 if line_follows(&command.words) {
                     self.adopt_line(&word, &command.words);
-                } else if !command.words.iter().any(|it| is_among(it, &FILTERS)) {
-                    let is_pipeline = word.text == "|" || may_be_pipeline(&word.text);
+                } else if !pattern_follows(&command.words) {
+                    let is_sure = is_surely_pipeline(&word.text);
+                    let is_pipeline = is_sure || word.text == "|" || may_be_pipeline(&word.text);
+                    let is_foreign = (is_pipeline || token.raw.starts_with("\"$"))
+                        && foreign_line_follows(&command.words);
                     self.script.has_quoted_pipeline |= is_pipeline;
-                    self.script.has_unread |= (is_pipeline || token.raw.starts_with("\"$"))
-                        && foreign_line_follows(&command.words)
-                        && !has_pipefail(&command.words);
+                    self.script.has_unread |=
+                        (is_sure || is_foreign) && !has_pipefail(&command.words);
                 }
                 command.words.push(word.text);
             }
@@ -429,25 +466,28 @@ impl<'a> Reader<'a> {
         let is_expanded = |(at, _): (usize, _)| !matches!(word.sources[at].1, Quote::Single);
         // The outer shell may put any commands there.
         inner.has_unread |= word.text.match_indices('$').any(is_expanded) && !has_pipefail(before);
-        if !inner.writers.is_empty() {
-            inner.placeholders.extend(placeholder(before));
-        }
+        // The exit code of the line's last command is that of the line.
+        inner
+            .steps
+            .retain(|step| step.span.end.at < word.text.len());
         self.adopt_pipes(inner, |place| {
             let (at, quote) = word.sources[place.at];
             place.at = at;
             place.quotes.push(quote);
+            place.placeholders.extend(placeholder(before));
         });
     }
 
-    fn adopt_pipes(&mut self, inner: Script, make_ours: impl Fn(&mut Place)) {
+    fn adopt_pipes(&mut self, mut inner: Script, make_ours: impl Fn(&mut Place)) {
         self.script.has_unread |= inner.has_unread;
         self.script.has_quoted_pipeline |= inner.has_quoted_pipeline;
-        self.script.placeholders.extend(inner.placeholders);
-        for mut writer in inner.writers {
-            make_ours(&mut writer.start);
-            make_ours(&mut writer.end);
-            self.script.writers.push(writer);
+        let steps = inner.steps.iter_mut().map(|step| &mut step.span);
+        for span in inner.writers.iter_mut().chain(steps) {
+            make_ours(&mut span.start);
+            make_ours(&mut span.end);
         }
+        self.script.writers.append(&mut inner.writers);
+        self.script.steps.append(&mut inner.steps);
     }
 }
 
@@ -586,10 +626,11 @@ impl<'a> Reader<'a> {
     /// Reads what follows `$(`.
     fn substitution(&mut self, word: &mut Word) {
         word.text.push('$');
-        let outer = take(&mut self.awaited);
+        let (outer, start) = (take(&mut self.awaited), self.at);
         if !self.arithmetic() {
             self.list(&[")"]);
         }
+        self.pipe_steps_from(start);
         self.awaited = outer;
     }
 
@@ -606,6 +647,7 @@ impl<'a> Reader<'a> {
             places.resize(text.len() + 1, self.at);
         }
         self.adopt(Script::read(&text), |at| places[at]);
+        self.pipe_steps_from(places[0]);
     }
 }
 
@@ -614,33 +656,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_follows_a_shells_options() {
-        for (words, expected) in [
-            ("sh -c", true),
-            ("timeout 5 /bin/bash --norc -o pipefail -ec", true),
-            ("bash -c -e", true),
-            ("bash -c -o", false),
-            ("sh -c line", false),
-            ("sh script -c", false),
-            ("bash --norc", false),
-            ("python3 -c", false),
-            ("eval", true),
-            ("A=1 command eval", true),
-            ("echo eval", false),
-        ] {
-            let words: Vec<_> = words.split(' ').map(str::to_owned).collect();
-            assert_eq!(line_follows(&words), expected, "{words:?}");
-        }
-    }
-
-    #[test]
     fn a_line_that_ends_anywhere_is_read() {
         let line = "for i in \"é$(a|`b|\\`é|é\\``)\"; do case $'\\'' in (a|b) ((1|${a:-é})) | c <<-E;;\n\t$(é|b)\nE\nesac; done; sh -c <(a)é\\|\"é|eval 'é|$(a)'\"$'é|\\n'";
         for (at, _) in line.char_indices() {
             for part in [&line[..at], &line[at..]] {
-                let mut writers = Script::read(part).writers.into_iter();
+                let script = Script::read(part);
+                let mut spans = script.writers.iter().chain(script.piped_steps());
                 assert!(
-                    writers.all(|writer| part.get(writer.start.at..writer.end.at).is_some()),
+                    spans.all(|span| part.get(span.start.at..span.end.at).is_some()),
                     "{part}"
                 );
             }

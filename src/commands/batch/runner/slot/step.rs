@@ -84,7 +84,7 @@ async fn finish<'a>(
     }
     if let (End::Exited(0), Some(code)) = (&ended.end, before_pipe) {
         ended.end = End::Failed(format!(
-            "a command before a | ended with exit code {code}{}. If it may fail, write {{ COMMAND || true; }}",
+            "a command before a | or in $(…) ended with exit code {code}{}. If it may fail, write {{ COMMAND || true; }}",
             explain(code)
         ));
     }
