@@ -10,13 +10,25 @@ const OPTIONS: [&str; 2] = ["-Wl,-z,pack-relative-relocs", "-Wl,--icf=all"];
 
 pub fn choose() {
     if var("PROFILE").is_ok_and(|profile| profile == "release") {
-        let wrapper = wrapper();
-        let ordering = wrapper.as_deref().map(|it| vec!["-wrapper", it]);
-        let options = OPTIONS.into_iter().map(|it| vec![it]).chain(ordering);
-        for word in options.filter(|it| works(it) == Some(true)).flatten() {
-            println!("cargo::rustc-link-arg-bins={word}");
+        for option in OPTIONS {
+            add_if_it_works(&[option]);
+        }
+        if let Some(wrapper) = wrapper()
+            && !add_if_it_works(&["-wrapper", &wrapper])
+        {
+            println!(
+                "cargo::warning=the functions are linked in no order, so an idle node takes more memory: the order needs gcc, lld and nm"
+            );
         }
     }
+}
+
+fn add_if_it_works(option: &[&str]) -> bool {
+    let is_added = works(option) == Some(true);
+    for word in option.iter().filter(|_| is_added) {
+        println!("cargo::rustc-link-arg-bins={word}");
+    }
+    is_added
 }
 
 /// A copy of this script, for `link_order.rs`. That needs gcc, lld and `nm`, so a linker that the user has chosen gets none.
