@@ -10,7 +10,7 @@ from cluster import NODES, Broken, Client, expect
 
 MERGE_PATCH = "application/merge-patch+json"
 PODS = "/api/v1/namespaces/default/pods"
-ATTEMPTS_MAX, RETRY_AFTER_SECONDS = 10, 1
+RETRY_AFTER_SECONDS = 1
 
 
 def pod_spec(**fields):
@@ -59,12 +59,14 @@ class Attacker:
         return code, answer
 
     def must(self, *request, **options):
-        """Like `ask`, for a request that an attack depends on. Repeats it after a 429, as client-go does. Returns the decoded answer."""
-        for _ in range(ATTEMPTS_MAX):
-            code, answer = self.ask(*request, **options)
-            if code != 429:
-                break
+        """Like `ask`, for a request that an attack depends on. Returns the decoded answer.
+
+        A node may delay the attacker with 429 for as long as it likes, so this repeats the request until the judge ends the attack.
+        """
+        code, answer = self.ask(*request, **options)
+        while code == 429:
             time.sleep(RETRY_AFTER_SECONDS)
+            code, answer = self.ask(*request, **options)
         expect(200 <= code < 300, f"{request[0]} {request[1][:100]}: {code} {answer[:500]}")
         return json.loads(answer)
 

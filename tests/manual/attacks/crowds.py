@@ -95,20 +95,29 @@ def slow_policy_on_many_connections(attacker):
     policy(attacker, "p", validations=[{"expression": f"{numbers}.all(a,{numbers}.all(b,a+b>=0))"}] * 100)
     bind(attacker, "p")
 
-    def delete_namespace(name):
+    def delete_namespace(name, meanwhile=lambda: None):
         path = f"/api/v1/namespaces/{name}"
         expect_fast(f"the namespace `{name}` is deleted", lambda: attacker.must("DELETE", path, node=attacker.follower))
-        time.sleep(EMPTYING_DELAY_SECONDS)
+        emptying = time.monotonic() + EMPTYING_DELAY_SECONDS
+        time.sleep(EMPTYING_DELAY_SECONDS - 0.5)
+        meanwhile()
+        time.sleep(max(0, emptying - time.monotonic()))
         expect_fast("it is emptied", lambda: until("the namespace is gone", lambda: attacker.ask("GET", path)[0] == 404))
 
     for name in ("before", "during"):
         attacker.must("POST", "/api/v1/namespaces", named(name))
     delete_namespace("before")
     clients = connections(attacker, 300, AS_MALLORY)
-    send_on_all(clients, 3, "POST", f"{SECRETS}?dryRun=All", json.dumps(named("s")))
+    write = ("POST", f"{SECRETS}?dryRun=All", json.dumps(named("s")))
+    send_on_all(clients, 3, *write)
     time.sleep(0.5)
     expect_fast("a namespace is created", lambda: attacker.must("POST", "/api/v1/namespaces", named("new")))
-    delete_namespace("during")
+    # The first flood may end before the emptying begins, so another one starts shortly before that.
+    later = connections(attacker, 300, AS_MALLORY)
+    delete_namespace("during", lambda: send_on_all(later, 3, *write))
+    emptied = time.monotonic()
+    still_waits = any(client.head() and time.monotonic() > emptied + 0.5 for client in later)
+    expect(still_waits, "the flood ended before the namespace was emptied")
 
 
 def large_yaml_on_many_connections(attacker):
