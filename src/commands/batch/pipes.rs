@@ -5,7 +5,7 @@
 //! `{ ./solve; echo; }` also reports only its last exit code, so each command in it notes its own. So does each
 //! command in `$(…)` and `<(…)`, whose output goes through a pipe too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
@@ -19,22 +19,23 @@ pub const VARIABLE: &str = "KAGERO_PIPE_CODES";
 /// The exit code after SIGPIPE.
 const READER_LEFT: i32 = 141;
 /// Inside `$(…)`, bash 5.2 loses the first `;` after a here-document. These two commands mean the same without it.
-const SAVE_CODE: &str = "kagero_code=$?; kagero_code=$kagero_code";
-/// Sets `$?` without ending a shell that has `set -e`.
-const RESTORE_CODE: &str = "[ $kagero_code = 0 ] || (exit $kagero_code) && :";
-/// Exit codes that are no failure: nothing has matched, files differ, or the time is up.
-const ANSWERS: [(&str, i32); 6] = [
+const SAVE_CODE: &str = "kagero_code=$? kagero_last=${_-}; kagero_code=$kagero_code";
+/// Sets `$?` and `$_` without ending a shell that has `set -e`.
+const RESTORE_CODE: &str = r#"[ $kagero_code = 0 ] || (exit $kagero_code) && : "$kagero_last""#;
+/// Exit codes that are no failure: nothing has matched, files differ, the time is up, or the line has ended its job.
+const ANSWERS: [(&str, i32); 7] = [
     ("grep", 1),
     ("egrep", 1),
     ("fgrep", 1),
     ("diff", 1),
     ("cmp", 1),
     ("timeout", 124),
+    ("wait", 143),
 ];
 
 /// These commands fail in order to answer a question.
-const QUESTIONS: [&str; 10] = [
-    "[", "test", "read", "let", "expr", "getopts", "kill", "wait", "type", "which",
+const QUESTIONS: [&str; 9] = [
+    "[", "test", "read", "let", "expr", "getopts", "kill", "type", "which",
 ];
 
 /// Refuses a line with a pipe that [`trapped`] cannot watch. `variables` are those that the run sets.
@@ -72,7 +73,7 @@ pub fn trapped(line: &str) -> Option<String> {
 fn edits<'a>(line: &str, script: &'a Script) -> Vec<(&'a Place, String)> {
     let mut edits = Vec::new();
     for Span { start, end, words } in &script.writers {
-        let traps = traps(words);
+        let traps = traps(&note(words, script));
         let (open, close) = if line.contains("PIPESTATUS") {
             // Setting the traps overwrites that variable, so the command starts first. `&` alone would take its input away.
             (
@@ -90,7 +91,10 @@ fn edits<'a>(line: &str, script: &'a Script) -> Vec<(&'a Place, String)> {
     }
     for Span { start, end, words } in script.piped_steps() {
         if may_crash(words) {
-            let close = format!("; {SAVE_CODE}; {}; {RESTORE_CODE}; }} ", note(words));
+            let close = format!(
+                "; {SAVE_CODE}; {}; {RESTORE_CODE}; }} ",
+                note(words, script)
+            );
             edits.push((start, start.spell("{ ".to_owned())));
             edits.push((end, end.spell(close)));
         }
@@ -102,27 +106,27 @@ fn edits<'a>(line: &str, script: &'a Script) -> Vec<(&'a Place, String)> {
 /// Whether this command's own exit code says that it has failed. Those of compound commands and assignments come from
 /// the commands in them.
 fn may_crash(command: &[String]) -> bool {
-    let mut words = command.iter().skip_while(|word| word.contains('='));
+    let mut words = command.iter().skip_while(|word| shell::is_assignment(word));
     match words.next().map(String::as_str) {
         Some("command") => !words.any(|word| word == "-v"),
         program => program.is_some_and(|it| !QUESTIONS.contains(&it)),
     }
 }
 
-/// Sets the traps for a command. It leaves `$?` as it was.
-fn traps(command: &[String]) -> String {
+/// Sets the traps for a writer. It leaves `$?` as it was.
+fn traps(note: &str) -> String {
     [
         SAVE_CODE.to_owned(),
         // SIGPIPE may hit the shell while it reports a crash, as in `./solve 2>&1 | ./judge`.
         format!("trap 'exit $(($? > 128 ? $? : {READER_LEFT}))' PIPE"),
-        format!("trap 'kagero_code=$?; {}' EXIT", note(command)),
+        format!("trap 'kagero_code=$?; {note}' EXIT"),
         RESTORE_CODE.to_owned(),
     ]
     .join("; ")
 }
 
 /// Notes the saved exit code, if it is a failure of this command.
-fn note(command: &[String]) -> String {
+fn note(command: &[String], script: &Script) -> String {
     // The exit code of a line with several commands may be that of any of them.
     let has_several = |at: &usize| {
         shell::line_follows(&command[..*at]) && Script::read(&command[*at]).commands.len() > 1
@@ -130,15 +134,21 @@ fn note(command: &[String]) -> String {
     let end = (0..command.len()).find(has_several);
     let mut words = Words::default();
     words.add_command(&command[..end.unwrap_or(command.len())]);
+    // A group or a function has the exit code of its last command, which knows best whether that is an answer.
+    let is_group = command
+        .first()
+        .is_none_or(|name| script.functions.contains(name));
     let runs = |name: &str| {
-        words
-            .programs
-            .iter()
-            .any(|path| Path::new(path).ends_with(name))
+        let mut programs = words.programs.iter().chain(command.first());
+        is_group && !script.may_end_early || programs.any(|path| Path::new(path).ends_with(name))
     };
     let answers = ANSWERS.into_iter().filter(|(name, _)| runs(name));
-    let harmless = answers.map(|(_, code)| code).chain([0, READER_LEFT]);
-    let harmless = String::from_iter(harmless.map(|code| format!("[ $kagero_code = {code} ] || ")));
+    let harmless = BTreeSet::from_iter(answers.map(|(_, code)| code).chain([0, READER_LEFT]));
+    let harmless = String::from_iter(
+        harmless
+            .iter()
+            .map(|code| format!("[ $kagero_code = {code} ] || ")),
+    );
     // Without the file, as after `env -i`, the shell itself must fail.
     let write = format!(
         r#"{{ echo $kagero_code >>"${VARIABLE}"; }} 2>&- || {{ echo "exit code $kagero_code before a pipe" >&2; kill -USR1 $$; }}"#
@@ -256,7 +266,11 @@ mod tests {
             "{ CRASH & wait; } | cat",
             "{ a=$(CRASH); echo $a; } | cat",
             "echo $(CRASH) | cat",
-            "echo Score = $(CRASH)",
+            "echo Score = $(CRASH) || exit 1",
+            "if [ \"$(CRASH)\" = 1 ]; then echo; fi",
+            "{ CRASH; echo; } | cat || exit 1",
+            "{ CRASH & wait $!; echo; } | cat",
+            "{ CRASH & wait; echo skill; } | cat",
             "cat <<E\n`CRASH`\nE",
             "echo \"`CRASH`\" | cat",
             "cat <<E | cat\n$(CRASH)\nE",
@@ -283,6 +297,9 @@ mod tests {
             "echo a | while read a; do [ $a = b ] && continue; echo $a; done | cat",
             "{ n=$(grep -c a /dev/null); command -v no-such-program; echo $n; } | cat",
             "{ yes; yes; } | head -1",
+            "(cd /; timeout 0.1 sleep 9) | cat",
+            "for f in / /none; do [ -d $f ] && echo $f; done | cat",
+            "f() { grep -c a /dev/null; }; echo $(f); f | cat",
             "{ sleep 9 & kill $!; wait $!; echo; } 2>/dev/null | cat",
             "f() { false; echo; }; f; echo | cat",
             "a=$(false) || a=$(echo b); echo $a",
@@ -291,6 +308,14 @@ mod tests {
             "echo $(cat <<E\na\nE\n) | cat",
         ];
         expect(&["sh", "bash"], &healthy.map(|line| (line, None)));
+        expect(&["bash"], &[("{ : /; cd $_; pwd; } | cat", None)]);
+        let ending_early = [
+            "{ false || exit 1; } | cat",
+            "f() { false || return 1; }; f | cat",
+            "set -eu; { false; [ a ]; } | cat",
+            "sh -ec '{ false; [ a ]; } | cat'",
+        ];
+        expect(&["sh", "bash"], &ending_early.map(|line| (line, Some(1))));
     }
 
     #[test]
@@ -372,6 +397,8 @@ mod tests {
         for line in [
             r#"bash -c "./solve $KAGERO_CASE" | grep -E 'Score|Time'"#,
             r#"eval "$(opam env)"; ./solve | awk '$1 == 1 || $2 == 2'"#,
+            r#"trap "rm -r $d" EXIT; ./solve | cut -d '|' -f1"#,
+            "echo './solve | ./judge' >&2; ./solve | ./judge",
             "bash run.sh -s 5 | ./judge 'a|b'",
             r#"./solve | "$PYTHON" -c 'import re; print(re.findall("a|b", input()))'"#,
             "zsh -o pipefail -c './solve | ./judge'",

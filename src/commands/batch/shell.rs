@@ -7,8 +7,8 @@ mod lines;
 use std::mem::take;
 
 use lines::{
-    foreign_line_follows, has_pipefail, hides_lines, is_surely_pipeline, pattern_follows,
-    placeholder,
+    foreign_line_follows, has_pipefail, hides_lines, is_surely_pipeline, joins_words,
+    pattern_follows, placeholder, prints,
 };
 pub use lines::{is_shell, line_follows, may_be_pipeline};
 
@@ -40,6 +40,10 @@ pub struct Script {
     pub writers: Vec<Span>,
     /// Also those in such lines. [`Script::piped_steps`] has the ones that count.
     steps: Vec<Step>,
+    /// The names of the functions that it defines.
+    pub functions: Vec<String>,
+    /// Whether a group or a function may end before its last command, as with `exit` or `set -e`.
+    pub may_end_early: bool,
     /// Whether it gives a shell commands that only the run will show, as `sh -c "$LINE"` and `cat lines | sh` do.
     pub has_unread: bool,
     /// Whether it has a text that [`may_be_pipeline`].
@@ -59,10 +63,19 @@ pub struct Span {
 #[derive(Debug)]
 struct Step {
     span: Span,
-    /// Whether it is part of a writer or of a substitution.
-    is_piped: bool,
+    output: Output,
     /// The function in whose body it is.
     function: Option<String>,
+}
+
+/// What takes a step's output. With `Piped` and `Substituted`, no `if` or `||` around that can see its exit code.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
+enum Output {
+    Untaken,
+    /// As in `a=$(./solve)`, which has the step's exit code.
+    Assigned,
+    Substituted,
+    Piped,
 }
 
 /// A position in a line.
@@ -112,6 +125,22 @@ pub fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r#"'"'"'"#))
 }
 
+/// Whether this word has the form `NAME=VALUE`.
+pub fn is_assignment(word: &str) -> bool {
+    let is_in_name = |c: char| c.is_ascii_alphanumeric() || "_[]$+".contains(c);
+    let name = word.split_once('=').map(|(name, _)| name);
+    name.is_some_and(|name| !name.is_empty() && name.chars().all(is_in_name))
+}
+
+/// Whether this command may end the commands around it, or makes a shell end at the first failure.
+fn ends_early(words: &[String]) -> bool {
+    let sets_options = words.iter().any(|word| word == "set" || is_shell(word));
+    words.iter().any(|word| match &**word {
+        "exit" | "return" | "exec" | "errexit" => true,
+        option => sets_options && option.starts_with('-') && option.contains('e'),
+    })
+}
+
 impl Script {
     pub fn read(line: &str) -> Self {
         let mut reader = Reader::new(line);
@@ -122,7 +151,10 @@ impl Script {
     /// The simple commands inside the writers and substitutions, and inside the functions that those call. The shell drops
     /// their exit codes, as in `{ ./solve; echo; } | ./judge` and `./judge <(./solve)`.
     pub fn piped_steps(&self) -> Vec<&Span> {
-        let (piped, mut others): (Vec<_>, Vec<_>) = self.steps.iter().partition(|it| it.is_piped);
+        let (piped, mut others): (Vec<_>, Vec<_>) = self
+            .steps
+            .iter()
+            .partition(|it| it.output != Output::Untaken);
         let mut spans = Vec::from_iter(piped.into_iter().map(|step| &step.span));
         loop {
             let is_called = |step: &mut &Step| {
@@ -224,9 +256,10 @@ impl<'a> Reader<'a> {
                 // The line goes on after `&&`, after `|` and after a function's name.
                 "\n" if open.start.is_none() => {}
                 ";" | "&" | "&&" | "||" | "\n" => {
-                    // The number of a watched job would be that of its watcher.
-                    let is_signalled = token.raw == "&" && self.text.contains("kill");
-                    self.close(take(&mut open), take(&mut is_negated) || is_signalled);
+                    // A watched job would have the number of its watcher. `wait $!` is watched instead.
+                    let is_named = token.raw == "&"
+                        && ["$!", "kill %"].iter().any(|it| self.text.contains(it));
+                    self.close(take(&mut open), take(&mut is_negated) || is_named);
                     match token.raw {
                         "&&" => {}
                         "||" => self.drop_steps_from(chain),
@@ -269,18 +302,22 @@ impl<'a> Reader<'a> {
         steps.filter(move |step| step.span.start.at >= at)
     }
 
-    fn pipe_steps_from(&mut self, at: usize) {
-        self.steps_from(at).for_each(|step| step.is_piped = true);
+    fn take_output_from(&mut self, at: usize, output: Output) {
+        for step in self.steps_from(at).filter(|step| step.output < output) {
+            step.output = output;
+        }
     }
 
+    /// The line asks about the exit code of what begins here.
     fn drop_steps_from(&mut self, at: usize) {
-        self.script.steps.retain(|step| step.span.start.at < at);
+        let stays = |step: &Step| step.span.start.at < at || step.output >= Output::Substituted;
+        self.script.steps.retain(stays);
     }
 
     /// Ends the command before `bar`.
     fn close_writer(&mut self, open: Open, bar: &Token) {
         if let Some(start) = open.start {
-            self.pipe_steps_from(start);
+            self.take_output_from(start, Output::Piped);
             // Only bash has `|&`. Its `time` is for the whole pipeline, and does not write into the pipe.
             let earliest = if bar.raw == "|&" { open.untimed } else { 0 };
             self.script.writers.push(Span {
@@ -294,6 +331,18 @@ impl<'a> Reader<'a> {
 
     /// Ends a command that writes into no pipe.
     fn close(&mut self, open: Open, may_fail: bool) {
+        let words = &open.command.words;
+        if let Some(start) = open.start
+            && !words.is_empty()
+            && words.iter().all(|word| is_assignment(word))
+        {
+            for step in self
+                .steps_from(start)
+                .filter(|it| it.output == Output::Substituted)
+            {
+                step.output = Output::Assigned;
+            }
+        }
         match (open.start, open.function) {
             (None, _) => {}
             (Some(start), _) if may_fail => self.drop_steps_from(start),
@@ -301,6 +350,7 @@ impl<'a> Reader<'a> {
                 for step in self.steps_from(start) {
                     step.function.get_or_insert_with(|| name.clone());
                 }
+                self.script.functions.push(name);
             }
             (Some(start), None) => self.script.steps.push(Step {
                 span: Span {
@@ -308,7 +358,7 @@ impl<'a> Reader<'a> {
                     end: Place::plain(open.end),
                     words: open.command.words.clone(),
                 },
-                is_piped: false,
+                output: Output::Untaken,
                 function: None,
             }),
         }
@@ -319,6 +369,7 @@ impl<'a> Reader<'a> {
         if command != Command::default() {
             self.script.has_unread |= hides_lines(&command.words) && !has_pipefail(&command.words);
             self.script.has_quoted_pipeline |= command.inputs.iter().any(|it| may_be_pipeline(it));
+            self.script.may_end_early |= ends_early(&command.words);
             self.script.commands.push(command);
         }
     }
@@ -331,8 +382,9 @@ impl<'a> Reader<'a> {
                 if line_follows(&command.words) {
                     self.adopt_line(&word, &command.words);
                 } else if !pattern_follows(&command.words) {
-                    let is_sure = is_surely_pipeline(&word.text);
-                    let is_pipeline = is_sure || word.text == "|" || may_be_pipeline(&word.text);
+                    let is_sure = !prints(&command.words) && is_surely_pipeline(&word.text);
+                    let is_bar = word.text == "|" && joins_words(&command.words);
+                    let is_pipeline = is_sure || is_bar || may_be_pipeline(&word.text);
                     let is_foreign = (is_pipeline || token.raw.starts_with("\"$"))
                         && foreign_line_follows(&command.words);
                     self.script.has_quoted_pipeline |= is_pipeline;
@@ -480,6 +532,8 @@ impl<'a> Reader<'a> {
 
     fn adopt_pipes(&mut self, mut inner: Script, make_ours: impl Fn(&mut Place)) {
         self.script.has_unread |= inner.has_unread;
+        self.script.may_end_early |= inner.may_end_early;
+        self.script.functions.append(&mut inner.functions);
         self.script.has_quoted_pipeline |= inner.has_quoted_pipeline;
         let steps = inner.steps.iter_mut().map(|step| &mut step.span);
         for span in inner.writers.iter_mut().chain(steps) {
@@ -630,7 +684,7 @@ impl<'a> Reader<'a> {
         if !self.arithmetic() {
             self.list(&[")"]);
         }
-        self.pipe_steps_from(start);
+        self.take_output_from(start, Output::Substituted);
         self.awaited = outer;
     }
 
@@ -647,7 +701,7 @@ impl<'a> Reader<'a> {
             places.resize(text.len() + 1, self.at);
         }
         self.adopt(Script::read(&text), |at| places[at]);
-        self.pipe_steps_from(places[0]);
+        self.take_output_from(places[0], Output::Substituted);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Which words of a command are a line for a shell, as the last one is in `sh -c './solve | ./judge'`.
 
-use super::Script;
+use super::{Script, is_assignment};
 
 /// The command after these words runs in the same shell.
 const KEEP_SHELL: [&str; 4] = ["command", "builtin", "time", "-p"];
@@ -25,9 +25,20 @@ pub(super) fn pattern_follows(words: &[String]) -> bool {
     words.iter().any(|word| is_among(word, &FILTERS))
 }
 
+pub(super) fn prints(words: &[String]) -> bool {
+    ["echo", "printf"]
+        .iter()
+        .any(|it| arguments_of(it, words).is_some())
+}
+
+/// Whether this command makes one text of its arguments, which a shell may read.
+pub(super) fn joins_words(words: &[String]) -> bool {
+    prints(words) || arguments_of("eval", words).is_some()
+}
+
 /// The words after `builtin`, if that is the command.
 fn arguments_of<'a>(builtin: &str, words: &'a [String]) -> Option<&'a [String]> {
-    let is_prefix = |word: &str| word.contains('=') || KEEP_SHELL.contains(&word);
+    let is_prefix = |word: &str| is_assignment(word) || KEEP_SHELL.contains(&word);
     let program = words.iter().position(|word| !is_prefix(word))?;
     (words[program] == builtin).then(|| &words[program + 1..])
 }
