@@ -34,8 +34,8 @@ const ANSWERS: [(&str, i32); 7] = [
 ];
 
 /// These commands fail in order to answer a question.
-const QUESTIONS: [&str; 9] = [
-    "[", "test", "read", "let", "expr", "getopts", "kill", "type", "which",
+const QUESTIONS: [&str; 10] = [
+    "[", "test", "read", "let", "expr", "getopts", "kill", "pgrep", "type", "which",
 ];
 
 /// Refuses a line with a pipe that [`trapped`] cannot watch. `variables` are those that the run sets.
@@ -265,7 +265,7 @@ mod tests {
             "{ echo a | CRASH; echo b; } | cat",
             "{ CRASH & wait; } | cat",
             "{ a=$(CRASH); echo $a; } | cat",
-            "echo $(CRASH) | cat",
+            "echo $(CRASH 2>/dev/null) | cat",
             "echo Score = $(CRASH) || exit 1",
             "if [ \"$(CRASH)\" = 1 ]; then echo; fi",
             "{ CRASH; echo; } | cat || exit 1",
@@ -297,6 +297,7 @@ mod tests {
             "echo a | while read a; do [ $a = b ] && continue; echo $a; done | cat",
             "{ n=$(grep -c a /dev/null); command -v no-such-program; echo $n; } | cat",
             "{ yes; yes; } | head -1",
+            "{ rm none 2>/dev/null; echo $(cat none 2>/dev/null); } | cat; echo $(:)",
             "(cd /; timeout 0.1 sleep 9) | cat",
             "for f in / /none; do [ -d $f ] && echo $f; done | cat",
             "f() { grep -c a /dev/null; }; echo $(f); f | cat",

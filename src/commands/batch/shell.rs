@@ -17,6 +17,19 @@ const OPERATORS: [&str; 24] = [
     "<<<", "<<-", "<<", "<&", "<>", "<", "&>>", "&>", ">>", ">&", ">|", ">", "|&", "||", "|", "&&",
     "&", ";;&", ";;", ";&", ";", "(", ")", "\n",
 ];
+/// Tools that run none of the user's programs, and fail if something is missing.
+const LOOKUPS: [&str; 10] = [
+    "cat",
+    "git",
+    "head",
+    "ls",
+    "pkg-config",
+    "readlink",
+    "rm",
+    "stat",
+    "sysctl",
+    "tail",
+];
 /// What ends an arm of `case`.
 const ARM_ENDS: [&str; 4] = [";;", ";&", ";;&", "esac"];
 
@@ -28,6 +41,16 @@ pub struct Command {
     pub inputs: Vec<String>,
     /// The targets of `>`.
     pub outputs: Vec<String>,
+}
+
+impl Command {
+    /// Whether it looks for something that may be missing, as `cat best 2>/dev/null` does.
+    fn is_silenced_lookup(&self) -> bool {
+        self.words
+            .first()
+            .is_some_and(|it| LOOKUPS.contains(&&**it))
+            && self.outputs.iter().any(|it| it == "/dev/null")
+    }
 }
 
 #[derive(Debug, Default)]
@@ -345,7 +368,9 @@ impl<'a> Reader<'a> {
         }
         match (open.start, open.function) {
             (None, _) => {}
-            (Some(start), _) if may_fail => self.drop_steps_from(start),
+            (Some(start), _) if may_fail || open.command.is_silenced_lookup() => {
+                self.drop_steps_from(start)
+            }
             (Some(start), Some(name)) => {
                 for step in self.steps_from(start) {
                     step.function.get_or_insert_with(|| name.clone());
