@@ -99,7 +99,7 @@ def slow_policy_on_many_connections(attacker):
         path = f"/api/v1/namespaces/{name}"
         expect_fast(f"the namespace `{name}` is deleted", lambda: attacker.must("DELETE", path, node=attacker.follower))
         emptying = time.monotonic() + EMPTYING_DELAY_SECONDS
-        time.sleep(EMPTYING_DELAY_SECONDS - 0.5)
+        time.sleep(EMPTYING_DELAY_SECONDS - 1.5)  # A deletion's time is rounded down to whole seconds.
         meanwhile()
         time.sleep(max(0, emptying - time.monotonic()))
         expect_fast("it is emptied", lambda: until("the namespace is gone", lambda: attacker.ask("GET", path)[0] == 404))
