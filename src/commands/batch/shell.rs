@@ -369,7 +369,7 @@ impl<'a> Reader<'a> {
         match (open.start, open.function) {
             (None, _) => {}
             (Some(start), _) if may_fail || open.command.is_silenced_lookup() => {
-                self.drop_steps_from(start)
+                self.drop_steps_from(start);
             }
             (Some(start), Some(name)) => {
                 for step in self.steps_from(start) {
